@@ -31,7 +31,10 @@ class _Broadcast:
 
 
 class TransmitQueue:
-    """A queue of broadcasts, sorted by priority so that taking a message costs one binary search."""
+    """A priority queue of the messages to gossip. Those with the fewest transmissions so far are sent first.
+
+    The queue is kept sorted, so that taking a message costs one binary search.
+    """
 
     def __init__(self, depth_max: int | None = None) -> None:
         self._keys: SortedList[tuple[int, int, int]] = SortedList()
@@ -44,7 +47,10 @@ class TransmitQueue:
         return len(self._by_serial)
 
     def add(self, data: bytes, name: str = "", on_done: Callable[[], None] | None = None) -> None:
-        """Queue a message. A named message replaces the queued message of the same name."""
+        """Queue the encoded message `data`. If `name` is given, replace any queued message with that name.
+
+        `on_done` is called when the message leaves the queue for any reason.
+        """
         if name and (old := self._by_name.get(name)) is not None:
             self._remove_and_notify(old)
         self._serial += 1

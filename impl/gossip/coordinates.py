@@ -135,13 +135,15 @@ class Vivaldi:
             self._reset()
 
     def _filter_latency(self, node: str, round_trip: float) -> float:
-        """Record a round-trip time to `node`, and return the median of the recent ones."""
+        """Record a round-trip time to `node`, and return the median of the recent round-trip times to that
+        node."""
         kept = (*self._round_trips.get(node, ()), round_trip)[-self._tuning.round_trips_kept :]
         self._round_trips[node] = kept
         return sorted(kept)[len(kept) // 2]
 
     def _apply_force(self, other: Coordinate, force: float) -> tuple[tuple[float, ...], float]:
-        """Return the vector and height after `force` pushes this agent away from `other`."""
+        """Return the vector and height that this agent's coordinate has after moving `force` seconds away
+        from `other`. A negative `force` moves it closer."""
         vector, height = self.coordinate.vector, self.coordinate.height
         distance = dist(vector, other.vector)
         if distance <= ZERO:  # The positions coincide, so move in a random direction.
@@ -155,7 +157,8 @@ class Vivaldi:
     def _apply_gravity(
         self, vector: tuple[float, ...], height: float, adjustment: float
     ) -> tuple[tuple[float, ...], float]:
-        """Return the vector and height after gravity pulls them toward the origin."""
+        """Return `vector` and `height` moved slightly toward the origin, which keeps the coordinates from
+        drifting. The pull grows with the square of the distance from the origin, including `adjustment`."""
         tuning, distance = self._tuning, hypot(*vector)
         if distance <= ZERO:
             return vector, height
@@ -192,7 +195,8 @@ class CoordinateCache:
     def encode_ack_payload(self) -> bytes:
         """Return this agent's coordinate, encoded as the payload of an ack.
 
-        Using msgspec is safe here: the coordinate has no bytes field, whose encoding go-msgpack would refuse.
+        Go's msgpack decoder refuses msgspec's encoding of bytes. A coordinate has no bytes field, so msgspec
+        can be used here.
         """
         own = self.own
         if self._payload_of is not own:
@@ -218,7 +222,7 @@ class CoordinateCache:
         return None if payload is None else _decode_coordinate(payload)
 
     def forget(self, node: str) -> None:
-        """Drop the coordinate and the samples of a reaped member."""
+        """Drop the coordinate and the round-trip samples of `node`, which has been removed from the pool."""
         self._payloads.pop(node, None)
         self._vivaldi.forget(node)
 

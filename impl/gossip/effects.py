@@ -74,7 +74,8 @@ class UserEvent(msgspec.Struct, frozen=True):
 
 
 class Query(msgspec.Struct, frozen=True):
-    """A Serf query for this agent, possibly its own. It is delivered once; respond with `Gossip.answer`."""
+    """A Serf query that this agent has received, possibly from itself. Each query is delivered once.
+    Respond with `Gossip.respond_to_query`."""
 
     lamport_time: int
     id: int
@@ -89,8 +90,8 @@ class Query(msgspec.Struct, frozen=True):
 
 
 class QueryResult(msgspec.Struct, frozen=True):
-    """The responses to a `Gossip.send_query` query, delivered when all members have responded or it times
-    out."""
+    """The collected responses to a query that `Gossip.send_query` sent. They are delivered when all
+    members have responded or the query has timed out."""
 
     question: int
     payloads: Mapping[str, bytes]

@@ -20,7 +20,8 @@ PUSH_PULL_SCALE_THRESHOLD = 32
 
 
 def retransmit_limit(multiplier: int, n: int) -> int:
-    """Return how many times each node sends a broadcast: multiplier × ceil(log10(n + 1)).
+    """Return how many times each node sends a broadcast in a pool of `n` members: multiplier × ceil(log10(n +
+    1)).
 
     Source: memberlist util.go `retransmitLimit`; SWIM section 4.1 asks for λ·log n.
     """
@@ -29,7 +30,8 @@ def retransmit_limit(multiplier: int, n: int) -> int:
 
 
 def query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
-    """Return how long a query accepts responses: gossip interval × 16 × ceil(log10(n + 1)).
+    """Return how long a query accepts responses in a pool of `n` members: gossip interval × 16 × ceil(log10(n
+    + 1)).
 
     Source: serf query.go `DefaultQueryTimeout`, config.go `QueryTimeoutMult`.
     """
@@ -37,7 +39,8 @@ def query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
 
 
 def suspicion_timeout_min_ns(multiplier: int, n: int, probe_interval_ns: int) -> int:
-    """Return the minimum suspicion timeout: multiplier × max(1, log10 n) × probe interval.
+    """Return the minimum suspicion timeout in a pool of `n` members: multiplier × max(1, log10 n) × probe
+    interval.
 
     Source: memberlist util.go `suspicionTimeout`, which truncates the logarithm to three decimals.
     """
@@ -46,21 +49,23 @@ def suspicion_timeout_min_ns(multiplier: int, n: int, probe_interval_ns: int) ->
 
 
 def expected_confirmations(multiplier: int, n: int) -> int:
-    """Return how many confirmations reduce a suspicion's timeout to the minimum: multiplier − 2.
+    """Return how many other members must confirm a suspicion to reduce its timeout to the minimum.
 
-    The result is 0 if the pool has fewer members than that, not counting this agent and the suspect.
-    Source: memberlist state.go `suspectNode`.
+    That is `multiplier` − 2, where `multiplier` is `Config.suspicion_multiplier`. The result is 0 if a pool
+    of `n` members does not have that many besides this agent and the suspect. Source: memberlist state.go
+    `suspectNode`.
     """
     expected = multiplier - 2
     return 0 if n - 2 < expected else expected
 
 
 def suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns: int) -> int:
-    """Return the suspicion timeout after c of k expected confirmations: max − (max − min)·ln(c + 1)/ln(k +
-    1).
+    """Return the suspicion timeout, which falls from `max_ns` to `min_ns` as `confirmations` rises to
+    `expected`.
 
-    The result is rounded down to milliseconds and is at least min. It is min if no confirmation is expected.
-    Source: Lifeguard section IV.B; memberlist suspicion.go `remainingSuspicionTime`.
+    The formula is max − (max − min)·ln(confirmations + 1)/ln(expected + 1), rounded down to milliseconds and
+    at least `min_ns`. The result is `min_ns` if no confirmation is expected. Source: Lifeguard section IV.B;
+    memberlist suspicion.go `remainingSuspicionTime`.
     """
     if expected < 1:
         return min_ns
@@ -70,9 +75,10 @@ def suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns:
 
 
 def push_pull_interval_ns(base_ns: int, n: int) -> int:
-    """Return a node's push/pull interval: base × (ceil(log2 n − log2 32) + 1) above 32 members, else base.
+    """Return the time between a node's push/pull exchanges in a pool of `n` members.
 
-    Source: memberlist util.go `pushPullScale`.
+    It is `base_ns` for up to 32 members, and base × (ceil(log2 n − log2 32) + 1) for more. Source: memberlist
+    util.go `pushPullScale`.
     """
     if n <= PUSH_PULL_SCALE_THRESHOLD:
         return base_ns
@@ -80,10 +86,11 @@ def push_pull_interval_ns(base_ns: int, n: int) -> int:
 
 
 def reconnect_probability(failed: int, alive: int) -> float:
-    """Return the probability that a node tries a failed member at a reconnect tick: failed / alive, at most
-    1.
+    """Return the probability that a node tries to reconnect to a failed member when its reconnect timer
+    fires.
 
-    The cluster as a whole then tries each failed member about once per interval. Source: serf.go `reconnect`.
+    It is the number of `failed` members divided by the number of `alive` members, and at most 1. The cluster
+    as a whole then tries each failed member about once per interval. Source: serf.go `reconnect`.
     """
     return min(1.0, failed / max(1, alive))
 

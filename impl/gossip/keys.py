@@ -71,7 +71,8 @@ def decode_report(payload: bytes) -> KeyReport:
 
 
 def list_keys(keyring: Keyring) -> KeyReport:
-    """Return the response to a list query, truncated to `KEYS_PER_RESPONSE_MAX` keys."""
+    """Return this agent's response to a query for its installed keys. It lists at most
+    `KEYS_PER_RESPONSE_MAX` of them."""
     keys = [b64encode(key).decode() for key in keyring.keys]
     message = ""
     if len(keys) > KEYS_PER_RESPONSE_MAX:

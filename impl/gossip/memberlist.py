@@ -107,7 +107,8 @@ class Memberlist(Swim):
 
     @property
     def open_streams(self) -> Collection[int]:
-        """The tokens of streams that await `on_stream_reply` or `on_stream_failed`."""
+        """The `OpenStream.token` of each outgoing TCP exchange whose outcome the caller has yet to report
+        with `on_stream_reply` or `on_stream_failed`."""
         return self._streams.keys()
 
     def take_effects(self) -> list[Effect]:
@@ -195,14 +196,17 @@ class Memberlist(Swim):
         """Handle a received user message. Serf overrides this hook."""
 
     def _encode_user_state(self, join: bool) -> bytes:
-        """Return the user state that Serf adds to a push/pull."""
+        """Return the extra state (memberlist's "user state") to send in a push/pull. It is empty here;
+        Serf overrides this hook."""
         return b""
 
     def _merge_user_state(self, state: bytes, join: bool) -> None:
-        """Merge the user state of a peer's push/pull. Raises `MalformedMessage`."""
+        """Merge the extra state (memberlist's "user state") of a peer's push/pull. Serf overrides this
+        hook, and may raise `MalformedMessage`."""
 
     def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
-        """Return encoded user messages to fill the rest of a packet."""
+        """Return up to `count_max` queued Serf messages that fit into the `bytes_free` left in a packet.
+        There are none here; Serf overrides this hook."""
         return []
 
     def _encode_ack_payload(self) -> bytes:
@@ -288,6 +292,7 @@ class Memberlist(Swim):
             self._send(helper.address, wire.encode(request), helper)
 
     def _on_stream_ping_reply(self, probe: _Probe, message: wire.StreamMessage) -> str:
+        """Handle the response to a ping over TCP. Return an error message, or "" if it is the probe's ack."""
         if not isinstance(message, Ack) or message.sequence != probe.sequence:
             return f"{type(message).__name__} instead of the ack of a ping"
         probe.stream_acked = True
@@ -349,14 +354,16 @@ class Memberlist(Swim):
                 assert_never(message)
 
     def _find_rejected_members(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
-        """Return the members that may not join, as a map from name to reason. `Gossip` overrides this hook.
+        """Return the members that may not join, as a map from name to reason. `alive` has the (name,
+        metadata) pair of each member that is reported alive.
 
-        `alive` has the name and metadata of each candidate.
+        No member is rejected here; `SerfMembership` overrides this hook.
         """
         return {}
 
     def _is_stale_update(self, name: str, update: wire.Alive | wire.NodeState) -> bool:
-        """Return whether an update has an older incarnation than the known member at the same address.
+        """Return whether `update` has the known address of the member `name`, but a lower incarnation than
+        the known one.
 
         Such an update changes nothing, so it is not checked for conflicts.
         """
@@ -368,10 +375,10 @@ class Memberlist(Swim):
         )
 
     def _retire_replaced_member(self, update: wire.Alive | wire.NodeState) -> None:
-        """Declare a known member dead if a rejected alive update from the member's own address has different
-        metadata, which shows that a new node has replaced it.
+        """Declare the member named in a rejected alive `update` dead, if a new node has replaced that member.
 
-        The old record is obsolete and may itself cause the conflict, for example when two nodes have swapped
+        It has been replaced if the update has the member's address but different metadata. The old record is
+        then obsolete, and may itself be why the update was rejected, for example when two nodes have swapped
         disks. An update from another address says nothing about the known member.
         """
         name = update.node if isinstance(update, wire.Alive) else update.name
@@ -382,9 +389,11 @@ class Memberlist(Swim):
             self._handle_dead(wire.Dead(known.incarnation, name, self.name))
 
     def _resend_refutation(self, accuser: str, source: Address) -> None:
-        """Resend this node's refutation to a prober that still suspects it at an old incarnation.
+        """Send this node's alive update directly to `accuser`, a member that missed this node's refutation
+        and still suspects it.
 
-        Acks do not clear a suspicion, so the prober would otherwise declare this node dead.
+        Acks do not clear a suspicion, so the accuser would otherwise declare this node dead. Nothing is sent
+        if `source` is not the accuser's address, or if this node is leaving.
         """
         node = self._table.get(accuser)
         if node is not None and node.address == source and not self._leaving:
@@ -485,7 +494,8 @@ class Memberlist(Swim):
             self._send_compound_packet(node.address, parts, node)
 
     def _resume_gossip(self, since_ns: int) -> None:
-        """Restart the gossip ticker, in phase with its last tick at `since_ns`."""
+        """Restart the stopped gossip timer. It next fires a whole number of gossip intervals after
+        `since_ns`, the time at which it last fired."""
         interval_ns = self.config.gossip_interval_ns
         due_ns = since_ns + ((self._now - since_ns) // interval_ns + 1) * interval_ns
         self._timers.call_at(due_ns, self._on_gossip_timer)
@@ -519,6 +529,7 @@ class Memberlist(Swim):
         self._open_stream(address, self._encode_push_pull(join), timeout_ns, reply=reply, done=done)
 
     def _on_push_pull_reply(self, address: Address, message: wire.StreamMessage) -> str:
+        """Merge the peer's response to a push/pull. Return an error message, or "" on success."""
         if isinstance(message, wire.ErrorReply):
             return f"remote error: {message.text}"
         if not isinstance(message, PushPull):

@@ -33,7 +33,7 @@ _LAMPORT_MAX = 0xFFFF_FFFF_FFFF_FFFF
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """One agent's response to a query, or its ack."""
+    """One agent's response to a query. With `is_ack`, it only acknowledges that the query arrived."""
 
     lamport_time: int
     id: int
@@ -165,7 +165,8 @@ class RecentQueries:
         """Maps a Lamport time modulo the buffer size to that time and the ids of its queries."""
 
     def add_if_new(self, query: Query, latest: int) -> bool:
-        """Record the query, and return whether it is new and recent. `latest` is the query clock's time."""
+        """Record the query, and return True unless it is a duplicate or too old for the buffer. `latest`
+        is the current Lamport time of this agent's query clock."""
         if query.lamport_time < latest - self._size:
             return False
         place = query.lamport_time % self._size

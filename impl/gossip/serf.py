@@ -130,9 +130,10 @@ class Gossip(SerfMembership):
             self._effects.append(query)
 
     def _send_query_response(self, query: Query, response: queries.Response) -> None:
-        """Send a response to the originator, also through relays if the pool has enough members.
+        """Send `response` to the agent that started `query`.
 
-        Source: Serf's `relayResponse`.
+        Also send it through `query.relay_factor` random members, if the pool is large enough. Source: Serf's
+        `relayResponse`.
         """
         if query.asker == self._me.address:
             self._record_response(response)
@@ -268,7 +269,8 @@ class Gossip(SerfMembership):
 
 
 def join_instantly(cores: Sequence[Gossip]) -> None:
-    """Make new agents in one process members of one converged pool, without exchanging messages.
+    """Join the newly created agents `cores` into one pool in which all know each other, without exchanging
+    messages.
 
     The agents share their member records copy-on-write, so memory stays far below agents × members.
     """

@@ -56,7 +56,8 @@ LAMPORT_STEP_MAX = 2**32
 
 
 class LamportClock:
-    """A Lamport clock whose time is greater than the times that it has witnessed."""
+    """A Lamport clock. `witness` advances it past a time seen in a message, by at most `LAMPORT_STEP_MAX`
+    per call."""
 
     def __init__(self) -> None:
         # Start at 1, because 0 is the status time of a member without any intent.
@@ -200,9 +201,10 @@ class SerfMembership(Memberlist):
         self._queue_broadcast(self._intents_queue, intent, on_done=self._announce_own_death)
 
     def force_leave(self, name: str, prune: bool, now_ns: int) -> bool:
-        """Mark a failed member as left on all agents, or remove it with `prune`. Return whether it is known.
+        """Broadcast a leave intent for the failed member `name`, so that all agents mark it as left. With
+        `prune`, they remove it from their member lists.
 
-        A member that is alive refutes the intent.
+        Return whether this agent knew the member. If the member is in fact alive, it refutes the intent.
         """
         self._advance_clock(now_ns)
         known = name in self._records
@@ -366,7 +368,8 @@ class SerfMembership(Memberlist):
         self._queue_broadcast(self._intents_queue, intent)
 
     def _prune_member(self, record: _MemberRecord) -> None:
-        """Remove a member. If it is leaving, first give it time to finish."""
+        """Remove a member from the member list. If the member is still leaving, wait until its leave has
+        had time to spread."""
         if record.status == "leaving":
             delay_ns = self.config.broadcast_timeout_ns + self.config.leave_propagate_delay_ns
             self._timers.call_at(self._now + delay_ns, partial(self._erase_member_if_left, record))
@@ -409,8 +412,11 @@ class SerfMembership(Memberlist):
             self._leave_timer = self._timers.call_at(timeout_ns, self._on_leave_broadcast_done)
 
     def _on_leave_broadcast_done(self) -> None:
-        """Keep running for `leave_propagate_delay_ns` after this agent's leave was broadcast, to ack probes
-        from members that have not seen it yet."""
+        """Schedule the end of this agent's leave, now that the leave has been broadcast.
+
+        The agent keeps running for `leave_propagate_delay_ns`, to ack probes from members that have not seen
+        the broadcast yet.
+        """
         if self._phase == "leaving":
             self._phase = "lingering"
             self._cancel_leave_timer()
@@ -458,8 +464,11 @@ class SerfMembership(Memberlist):
         self._start_push_pull(record.address, join=True, done=self._schedule_reconnect)
 
     def _schedule_reconnect(self, error: str) -> None:
-        """Schedule the next reconnect tick. `error` is ignored, because a failed member is expected to be
-        unreachable."""
+        """Schedule the next attempt to reconnect to a failed member.
+
+        `error` is the outcome of the previous attempt. It is ignored, because a failed member is expected to
+        be unreachable.
+        """
         self._timers.call_at(self._now + self.config.reconnect_interval_ns, self._on_reconnect_timer)
 
     # --- pings

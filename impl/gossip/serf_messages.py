@@ -107,7 +107,10 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> Message | None:
-    """Decode an intent or a user event, or return None for a query type. Raises `MalformedMessage`."""
+    """Decode a Serf join intent, leave intent or user event. Raises `MalformedMessage`.
+
+    Return None for the message types that belong to queries, which the module `queries` decodes.
+    """
     if not data:
         raise MalformedMessage("empty Serf message")
     match data[0]:

@@ -113,7 +113,7 @@ class StreamReader:
     def _read_trailing_bytes(self, name: str, field: str) -> bytes | None:
         """Return the raw bytes at the end of the message, or None if they have not all arrived.
 
-        Their length is in the header field named `field`.
+        Their length is in the header field named `field`. `name` is the message's name in error messages.
         """
         header = self._read_header(name)
         if header is None:

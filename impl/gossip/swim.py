@@ -92,7 +92,8 @@ class Swim:
 
     @property
     def health_score(self) -> int:
-        """Lifeguard's awareness: 0 is healthy, `awareness_max_multiplier - 1` is worst."""
+        """This node's estimate of its own health (Lifeguard's awareness score), from 0 (healthy) to
+        `awareness_max_multiplier - 1` (worst)."""
         return self._health
 
     # --- hooks for subclasses
@@ -270,16 +271,17 @@ class Swim:
     def _handle_accusation(self, update: Suspect | Dead) -> None:
         """Refute an update that says that this node is suspect or dead, unless this node is leaving.
 
-        An update with an older incarnation was refuted before, and is ignored. The exception is one that is
-        more than `INCARNATION_STEP_MAX` behind: its sender accepts only that much increase at a time, so it
-        needs another refutation.
+        An update with an older incarnation was refuted before, and is ignored. But if it is more than
+        `INCARNATION_STEP_MAX` behind, it is refuted again, because a peer raises a member's incarnation by at
+        most that much per refutation.
         """
         ahead = self._me.incarnation - update.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:
             self._refute(update.incarnation)
 
     def _refute(self, accused_incarnation: int) -> None:
-        """Broadcast an alive update above the accused incarnation, and raise the awareness score."""
+        """Refute the claim that this node is suspect or dead, by broadcasting an alive update with an
+        incarnation above `accused_incarnation`. Also worsen this node's `health_score` by one."""
         self._raise_incarnation(accused_incarnation)
         self._adjust_health_score(1)
         self._broadcast_alive()
@@ -341,13 +343,18 @@ class Swim:
                     self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
 
     def _merge_dead_state(self, state: NodeState) -> None:
-        """Suspect a member that a push/pull reports as dead (rule 5)."""
+        """Mark a member that a peer's push/pull reports as dead as only suspect.
+
+        After a partition heals, the peer may wrongly consider all members on this side dead (rule 5 of this
+        module).
+        """
         self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
 
     def _find_version_conflict(self, nodes: Iterable[NodeState]) -> str:
         """Return why the protocol versions of `nodes` and the known members conflict, or "" if they do not.
 
-        For both protocols, each live member's current version must be supported by all live members.
+        Each live member's current version must be supported by all live members. This applies both to
+        memberlist's protocol and to Serf's (the "delegate protocol").
         """
         known = {state.versions: state.name for state in nodes if state.state is ALIVE}
         known |= {node.versions: node.name for node in self._table.nodes() if node.state is ALIVE}

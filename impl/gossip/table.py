@@ -49,7 +49,8 @@ class Node:
         self.address = unpack_address(address_bytes, port)
 
     def has_state(self, state: NodeState) -> bool:
-        """Return whether a push/pull's `state` equals this node's."""
+        """Return whether `state`, which comes from a peer's push/pull, equals this record in incarnation,
+        state, metadata, address and versions."""
         return (
             self.incarnation == state.incarnation
             and self.state is state.state
@@ -76,7 +77,8 @@ class Node:
 
 
 class NodeTable:
-    """All known nodes, including the local one."""
+    """The table of all nodes that memberlist knows, including the local node. It also keeps the order in
+    which they are probed."""
 
     def __init__(self, random: random.Random, gossip_to_the_dead_ns: int, tombstone_timeout_ns: int) -> None:
         self._random = random
@@ -111,7 +113,8 @@ class NodeTable:
         self._live = len(self._order)
 
     def get_mutable(self, node: Node) -> Node:
-        """Return a version of `node` that may be modified. Copying a shared node takes O(n), once."""
+        """Return a version of `node` that may be modified. If other tables share the record, replace it
+        with a private copy first, which takes time linear in the table's size."""
         own = self._by_name.get_mutable(node.name)
         if own is not node:
             self._order[self._order.index(node)] = own

@@ -80,7 +80,7 @@ class Kind(IntEnum):
 
 
 class State(IntEnum):
-    """A member's state, with the numbers that a push/pull uses."""
+    """A member's state: alive, suspect, dead or left. The values are its encoding in a push/pull."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -102,7 +102,8 @@ class Ping(msgspec.Struct, frozen=True):
 
 
 class IndirectPing(msgspec.Struct, frozen=True):
-    """A request to ping `node` at `target` and forward its ack under `sequence` (SWIM's ping-req)."""
+    """A request to ping the member `node` at the address `target` on the sender's behalf (SWIM's
+    ping-req). The receiver forwards the ack with the sequence number `sequence`."""
 
     sequence: int
     target: bytes
@@ -148,7 +149,7 @@ class Dead(msgspec.Struct, frozen=True):
 
 
 class User(msgspec.Struct, frozen=True):
-    """A user message, whose payload belongs to Serf."""
+    """A message whose payload memberlist passes on to the layer above it, which is Serf."""
 
     payload: bytes
 
@@ -187,7 +188,10 @@ StreamMessage = PushPull | Ping | Ack | User | ErrorReply
 
 
 def encode(message: PacketMessage | StreamMessage) -> bytes:
-    """Encode one message without wrappers. A `User` message gets its packet form, not its stream form."""
+    """Encode one message, without the compound or checksum header that `encode_packet` adds.
+
+    A `User` message is encoded for a datagram. `stream.encode_user` encodes one for a TCP stream.
+    """
     match message:
         case Ping():
             fields = {"SeqNo": message.sequence, "Node": message.node} | _encode_source_fields(message)
@@ -233,9 +237,10 @@ def pack(value: object) -> bytes:
 
 
 def encode_packet(parts: Sequence[bytes], checksum: bool) -> bytes:
-    """Combine encoded messages into one datagram. `checksum` needs a receiver of protocol version 5 or newer.
+    """Combine the encoded messages `parts` into one datagram. There must be 1 to 255 parts of less than
+    65,536 bytes each.
 
-    There must be 1 to 255 parts of less than 65,536 bytes each.
+    With `checksum`, add a CRC, which only receivers of protocol version 5 or newer understand.
     """
     if not 0 < len(parts) <= COMPOUND_PARTS_MAX:
         raise ValueError(f"a packet has 1 to {COMPOUND_PARTS_MAX} parts, not {len(parts)}")
@@ -321,7 +326,10 @@ MSGPACK_ERRORS = (ValueError, TypeError, OverflowError, RecursionError, msgpack.
 
 
 def decode_compressed(value: object, size_max: int) -> bytes:
-    """Return the decompressed content of a compress message. Raises `MalformedMessage`."""
+    """Return the decompressed content of a compressed message, given its decoded msgpack map `value`.
+
+    Raises `MalformedMessage` if the message is invalid or its content exceeds `size_max` bytes.
+    """
     fields = FieldReader("compress", value)
     algorithm = fields.integer("Algo", 0xFF)
     if algorithm != 0:
@@ -453,9 +461,9 @@ _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
 
 
 class FieldReader:
-    """A validating reader of a decoded map.
+    """A reader that validates the fields of one message, given as a decoded msgpack map.
 
-    Its methods raise `MalformedMessage` with the message and field name.
+    For an invalid field, its methods raise `MalformedMessage` with the names of the message and the field.
     """
 
     def __init__(self, message: str, value: object) -> None:
@@ -520,7 +528,8 @@ class FieldReader:
         raise self.make_error(field, f"is not an IP address: {value.hex()}")
 
     def versions(self) -> Versions:
-        """Return the six protocol versions, or zeros if they are missing.
+        """Return the sender's lowest, highest and current version of memberlist's protocol and then of
+        Serf's, or six zeros if the field is missing.
 
         go-msgpack encodes them as a string, and newer codecs as an array.
         """

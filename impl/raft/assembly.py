@@ -17,9 +17,11 @@ class SnapshotAssembly:
         self._data = bytearray()
 
     def add(self, message: InstallSnapshot) -> int | None:
-        """Store the chunk if it is the next one, and return the offset that is needed next.
+        """Store the snapshot chunk in `message` if it is the next chunk, and return the byte offset that the
+        leader must send next.
 
-        Returns None if the chunk belongs to an older snapshot than the one being received.
+        Return None if the chunk belongs to an older snapshot than the snapshot being received. A chunk of a
+        newer snapshot clears the buffer.
         """
         identity = (message.term, message.index)
         if identity < self._identity:

@@ -132,7 +132,8 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
         return self._append_entry(EntryKind.COMMAND, data)
 
     def on_synced(self, batch: int, now_ns: int) -> None:
-        """Record that all effects up to and including `batch` are on disk.
+        """Record that the `Effects` numbered `batch`, and all earlier ones, have been written and synced to
+        disk.
 
         The caller need not report batches that have nothing to persist (`Effects.must_sync`).
         """

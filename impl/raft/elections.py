@@ -40,9 +40,10 @@ class ElectionMixin(ReplicationMixin):
         self._count_vote(self.id, granted=True)
 
     def _send_pre_vote_requests(self) -> None:
-        """Ask each voter that has not granted a pre-vote yet.
+        """Send a RequestPreVote to each voter that has not granted a pre-vote yet, and schedule a retry.
 
-        The request is repeated, because a voter that heard the leader more recently ignores it at first.
+        The retry is needed because a voter ignores the request while its last contact with the leader is
+        still recent.
         """
         self._pre_vote_retry_ns = self._now_ns + self._config.heartbeat_interval_ns
         log = self._log
@@ -132,8 +133,11 @@ class ElectionMixin(ReplicationMixin):
             self._send_now.append(VoteReply(self.id, message.source, self.term, granted=False))
 
     def _should_grant_vote(self, message: RequestVote) -> bool:
-        """Return whether to vote for the candidate. Its term must be current and its log up to date, and this
-        server must not have voted for another candidate or be following another leader in that term."""
+        """Return whether to vote for the candidate that sent `message`.
+
+        The candidate must be in this server's term and have an up-to-date log. This server must either have
+        voted for that candidate already, or have neither a vote nor a known leader in the term.
+        """
         free = self.vote == message.source or (self.vote is None and self.leader is None)
         return message.term == self.term and free and self._is_log_up_to_date(message)
 

@@ -20,7 +20,11 @@ class HeartbeatMixin(ReplicationMixin):
     quorum responds."""
 
     def _tick_leader(self) -> None:
-        """Act on the leader's timers: transfer, check-quorum, heartbeat and commit notification."""
+        """Act on the leader's expired timers.
+
+        Abandon a leadership transfer that has timed out. When a heartbeat is due, send it, or step down if no
+        quorum has responded recently. Send the commit index to the followers when that is due.
+        """
         if self._now_ns >= self._transfer_deadline_ns:
             self._end_transfer()
         if self._now_ns >= self._heartbeat_ns:
@@ -54,7 +58,12 @@ class HeartbeatMixin(ReplicationMixin):
         )
 
     def _retry_silent_follower(self, progress: Progress) -> None:
-        """Assume that messages to a silent follower were lost: probe it, or resend its snapshot chunk."""
+        """Recover from lost messages to a follower.
+
+        If the follower has not responded within the heartbeat timeout, go back to probing its log at the
+        match index. If it responds, but has not acknowledged a snapshot chunk within an election timeout,
+        resend the chunk.
+        """
         if not self._is_follower_responsive(progress):
             progress.become_probe(progress.match_index + 1)
         elif (
@@ -64,17 +73,21 @@ class HeartbeatMixin(ReplicationMixin):
             self._send_snapshot_chunk(progress)
 
     def _measure_pause_ns(self, deadline_ns: int) -> int:
-        """Return how long after `deadline_ns` this tick came, or 0 if that is within normal jitter."""
+        """Return how long this process appears to have been paused: the time by which the current tick missed
+        `deadline_ns`.
+
+        A delay of less than one heartbeat interval is normal jitter, and gives 0.
+        """
         late_ns = self._now_ns - deadline_ns
         return late_ns if late_ns >= self._config.heartbeat_interval_ns else 0
 
     def _discount_pause(self, pause_ns: int) -> None:
-        """Avoid blaming followers for a pause of this leader's process: move the time of each follower's last
-        contact forward by `pause_ns`.
+        """Move the time of each follower's last contact forward by `pause_ns`, the time for which this
+        leader's process was paused, so that the pause does not make the leader step down.
 
-        This applies only while no other leader can have been elected, that is, while a quorum has answered a
-        message sent within the heartbeat timeout. A partitioned leader therefore steps down by then, however
-        often it pauses.
+        Do nothing unless a quorum has answered a message sent within the heartbeat timeout, which proves that
+        no other leader has been elected. A partitioned leader therefore steps down after that timeout,
+        however often it pauses.
         """
         sent = [progress.lease_ns for progress in self._voting_progress]
         if (

@@ -82,9 +82,11 @@ class Log:
         return tuple(self._entries[first - self.base_index - 1 : last - self.base_index])
 
     def next_batch(self, first: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
-        """Return as many entries from `first` on as the limits allow, but at least one.
+        """Return the entries for one AppendEntries message, starting at index `first`.
 
-        The last result is cached, because a leader requests the same batch for each follower in turn.
+        There are at most `entries_max` entries with at most `bytes_max` of data, except that the first entry
+        is included whatever its size. The last result is cached, because a leader requests the same entries
+        for each follower in turn.
         """
         last = min(self.last_index, first + entries_max - 1)
         batch = self._batch
@@ -125,7 +127,8 @@ class Log:
     def reset(self, index: int, term: int, common_index: int) -> None:
         """Discard all entries, and continue after a snapshot that ends at `index` and `term`.
 
-        The old log matched the snapshot up to `common_index`, so synced entries up to there stay synced.
+        `common_index` is the index up to which the old log is known to agree with the snapshot. Only entries
+        up to that index still count as being on disk.
         """
         self._entries.clear()
         self.size = 0
@@ -161,10 +164,11 @@ class Log:
         return first
 
     def find_conflict_by_term(self, index: int, term: int) -> int:
-        """Return the last index up to `index` whose entry has at most `term`. The search stops at the base.
+        """Return the last index at which this log can match another log, whose entry at `index` has `term`.
 
-        If another log has `term` at `index`, or ends there, the two logs cannot match at any later index.
-        This is the optimisation of Raft section 5.3, as in findConflictByTerm of etcd-io/raft.
+        That is the last index up to `index` at which this log's term is at most `term`. The search does not
+        go below `base_index`. This is the optimisation of Raft section 5.3, as in findConflictByTerm of
+        etcd-io/raft.
         """
         if index <= self.base_index:
             return index
@@ -172,14 +176,16 @@ class Log:
         return self.base_index + bisect_right(self._entries, term, 0, position, key=_get_entry_term)
 
     def take_unpersisted(self, batch: int) -> tuple[Entry, ...]:
-        """Return the entries not yet passed to storage, and record that `batch` writes them."""
+        """Return the entries not yet passed to storage, and record that the `Effects` numbered `batch`
+        will write them."""
         entries = self.slice(self.persisted_index + 1, self.last_index)
         self.persisted_index = self.last_index
         self._syncing.append((batch, self.last_index))
         return entries
 
     def mark_synced(self, batch: int) -> None:
-        """Record that `batch` and all earlier batches are on disk."""
+        """Advance `synced_index` over the entries that the `Effects` numbered `batch`, or earlier ones,
+        wrote to disk."""
         syncing = self._syncing
         while syncing and syncing[0][0] <= batch:
             self.synced_index = syncing.popleft()[1]

@@ -78,10 +78,11 @@ _ERAS_PER_RECOVERY = 2**12
 
 
 def compute_first_term_of_era(of: Configuration, after: int) -> int:
-    """Return the term in which a server restarts after a manual recovery to the configuration `of`.
+    """Return the term in which a server restarts after a manual recovery to `configuration`.
 
-    Each recovery starts a new range of terms, called an era. `after` is the server's latest term. Servers get
-    the same era only if they have the same configuration and have been through the same number of recoveries.
+    Each recovery starts a new range of terms, called an era. `latest_term` is the server's term before the
+    recovery. Servers get the same era only if they have the same configuration and have been through the same
+    number of recoveries.
     """
     configuration_hash = zlib.crc32(encode_configuration(of)) % _ERAS_PER_RECOVERY
     return ((count_recoveries(after) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
@@ -162,11 +163,15 @@ class ConfigurationHistory:
         return self._history[-1][0]
 
     def at(self, index: int) -> Configuration:
-        """Return the configuration that applies just after `index`, which must not be compacted."""
+        """Return the configuration in force once the log has the entry at `index`. The history must not
+        have been compacted past `index`."""
         return next(configuration for first, configuration in reversed(self._history) if first <= index)
 
     def append(self, entry: Entry) -> bool:
-        """Process a new log entry, and return whether it changed the configuration."""
+        """Add the configuration in a new log entry to the history, and return whether one was added.
+
+        Other kinds of entries are ignored, and so are configurations from before a manual recovery.
+        """
         if entry.kind != EntryKind.CONFIGURATION or (self._forced_term and entry.term <= self._forced_term):
             return False
         self._history.append((entry.index, decode_configuration(entry.data)))

@@ -85,7 +85,11 @@ class RequestPreVote(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=
 
 
 class PreVoteReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """The response to RequestPreVote. `term` is the requested term if granted, else the responder's."""
+    """The response to RequestPreVote.
+
+    If the pre-vote is granted, `term` is copied from the request. Otherwise it is the responder's current
+    term.
+    """
 
     source: ServerId
     target: ServerId

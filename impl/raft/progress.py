@@ -24,7 +24,8 @@ from splitbrain.impl.raft.types import NEVER_NS
 
 
 class ProgressState(enum.Enum):
-    """The mode in which the leader replicates to a follower."""
+    """The mode in which the leader replicates to a follower: searching for the last entry that their logs
+    share (PROBE), streaming entries (REPLICATE), or sending a snapshot (SNAPSHOT)."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -65,14 +66,16 @@ class Progress:
     snapshot_sent_ns: int = 0
 
     def become_probe(self, next_index: int) -> None:
-        """Enter the PROBE state. The first probe tests the entry before `next_index`."""
+        """Enter the PROBE state, in which the leader searches for the last entry that it shares with the
+        follower. The search starts at the entry before `next_index`."""
         self.state = PROBE
         self.next_index = next_index
         self.in_flight.clear()
         self.snapshot = None
 
     def become_replicate(self) -> None:
-        """Enter the REPLICATE state, and send the entries after `match_index`."""
+        """Enter the REPLICATE state, in which the leader streams the entries after `match_index` to the
+        follower."""
         self.state = REPLICATE
         self.next_index = max(self.next_index, self.match_index + 1)
         self.snapshot = None
@@ -85,9 +88,11 @@ class Progress:
         self.snapshot_offset = 0
 
     def is_snapshot_done(self, base_index: int) -> bool:
-        """Return whether the follower has installed the snapshot, or its log has reached `base_index`.
+        """Return whether the leader can stop sending its snapshot to this follower.
 
-        If the leader has compacted again meanwhile, the follower may still need a newer snapshot.
+        It can once the follower's match index has reached the snapshot's index, or `base_index`, the last
+        index that the leader has compacted. If the leader has compacted again meanwhile, the follower may
+        still need a newer snapshot.
         """
         assert self.snapshot is not None
         return self.match_index >= min(self.snapshot.index, base_index)

@@ -21,10 +21,11 @@ class ReadOnlyQueryMixin(RaftState):
     leader lease."""
 
     def read_index(self, request: int, now_ns: int) -> None:
-        """Request an index at which a linearizable read may be served.
+        """Start a linearizable read (Raft's ReadIndex). `request` is the caller's id for the read.
 
-        `request` is the caller's id for the read. It comes back in `Effects.reads` or `Effects.reads_failed`.
-        Raises NotLeader.
+        Once a quorum has confirmed this server's leadership, `Effects.reads` has that id and the index that
+        must be applied before the read is served. If leadership is lost first, the id appears in
+        `Effects.reads_failed`. Raises NotLeader.
         """
         self._now_ns = now_ns
         if self.role is not LEADER:
@@ -32,8 +33,8 @@ class ReadOnlyQueryMixin(RaftState):
         self._reads.waiting.append(request)
 
     def _confirm_reads(self) -> None:
-        """Release the pending reads for which a quorum has confirmed this server's leadership, by answering a
-        later heartbeat."""
+        """Report a pending read in the next `Effects.reads` if a quorum has answered a heartbeat sent
+        after the read was requested. Those answers confirm that this server was still the leader."""
         if self._reads.in_flight:
             self._reads_confirmed += self._reads.confirm(self._find_confirmed_round())
 

@@ -11,7 +11,8 @@ from collections import deque
 
 
 class ReadQueue:
-    """The leader's unconfirmed reads, identified by their callers' request ids."""
+    """A queue of the linearizable reads that wait for a quorum to confirm this server's leadership. Each
+    read is identified by its caller's request id."""
 
     def __init__(self) -> None:
         self.waiting: list[int] = []
@@ -27,7 +28,8 @@ class ReadQueue:
             self.waiting = []
 
     def confirm(self, heartbeat_round: int) -> list[tuple[int, int]]:
-        """Remove the reads of all rounds up to `heartbeat_round`, and return their (request, index) pairs."""
+        """Remove the reads that waited for `heartbeat_round` or an earlier round, which a quorum has now
+        answered. Return their (request id, read index) pairs."""
         confirmed = []
         while self.in_flight and self.in_flight[0][0] <= heartbeat_round:
             _, index, requests = self.in_flight.popleft()
@@ -35,7 +37,7 @@ class ReadQueue:
         return confirmed
 
     def fail(self) -> list[int]:
-        """Remove and return all unconfirmed reads, after leadership is lost."""
+        """Remove all unconfirmed reads and return their request ids. Call this when leadership is lost."""
         failed = [request for _, _, requests in self.in_flight for request in requests] + self.waiting
         self.in_flight.clear()
         self.waiting = []

@@ -19,9 +19,9 @@ class ReconfigurationMixin(ReplicationMixin):
     def bootstrap(self, configuration: Configuration) -> None:
         """Give a new cluster its first configuration, which must be equal on all servers that bootstrap.
 
-        The configuration becomes entry 1 with term 1 on each of them. A server that has already voted thus
-        has the same entry that it would receive from the leader. Raises ConfigurationChangeRefused if this
-        server already has a log.
+        The configuration always becomes entry 1 with term 1, even if this server has already voted in a later
+        term. The entry therefore equals the first entry of any leader. Raises ConfigurationChangeRefused if
+        this server already has a log, or if the configuration has no voter.
         """
         if self._log.last_index:
             raise ConfigurationChangeRefused(

@@ -51,9 +51,11 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             progress.record_sent(entries[-1].index)
 
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
-        """Send an AppendEntries that starts at `progress.next_index`. An empty one is a heartbeat or probe.
+        """Send `entries` to a follower in an AppendEntries that starts at `progress.next_index`.
 
-        If the previous entry is compacted, the message refers to index 0, where all logs match.
+        Without entries, the message serves as a heartbeat or as a probe of the follower's log. If the entry
+        before `next_index` has been compacted, the message gives 0 as its previous index, where all logs
+        match.
         """
         previous_index = progress.next_index - 1
         previous_term = self._log.term_at(previous_index)
@@ -110,7 +112,8 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         self._maybe_send_timeout_now()
 
     def _on_append_rejected(self, progress: Progress, message: AppendReply) -> None:
-        """Handle a rejection: probe again at the last index where the logs may match.
+        """Handle a follower's rejection of an AppendEntries: go back to the last index at which the two logs
+        may match, and send an empty AppendEntries (a probe) to test that index.
 
         Rejections of messages sent before the latest probe or acknowledgement are stale, and are ignored.
         """
@@ -154,7 +157,8 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             self._acknowledge_append(message, last_new_index)
 
     def _has_previous_entry(self, message: AppendEntries) -> bool:
-        """Return whether the log has the entry that precedes the new ones (the consistency check)."""
+        """Return whether this log has an entry with the previous index and previous term that `message`
+        names (Raft's consistency check)."""
         return self._log.term_at(message.previous_index) == message.previous_term
 
     def _store_entries(self, entries: tuple[Entry, ...]) -> None:
@@ -192,8 +196,8 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
     def _acknowledge_append(self, message: AppendEntries, index: int) -> None:
         """Tell the leader that the logs match up to `index`, once those entries are on disk.
 
-        The response to a heartbeat does not wait for entries to be synced. It reports only those that already
-        are.
+        The response to a heartbeat does not wait for entries to be synced. It acknowledges only the entries
+        that are already on disk.
         """
         durable_index = self._log.synced_index
         if self._is_hard_state_synced() and (not message.entries or index <= durable_index):
@@ -208,8 +212,9 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         """Reject an AppendEntries that does not match this server's log. `hint_index` tells the leader the
         last index at which the two logs may match.
 
-        The leader's lease also counts rejections, so the response waits until the term is on disk. A server
-        that restarted without a term would consider itself new and vote at once.
+        The response waits until the term is on disk, because even a rejection renews the leader's lease.
+        Otherwise this server could restart without a term, consider itself new, and vote for another
+        candidate during the lease.
         """
         reply = AppendReply(
             self.id,
@@ -230,7 +235,11 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
     # ---- Commitment
 
     def _maybe_commit(self) -> None:
-        """Commit the entries that a quorum has on disk, if the last one is from this term (section 5.4.2)."""
+        """Advance the commit index to the last entry that a quorum has on disk, if that entry is from the
+        current term (section 5.4.2).
+
+        The leader steps down once its own removal or demotion is committed.
+        """
         index = self._compute_quorum_value(
             self._get_own_match_index(), [progress.match_index for progress in self._voting_progress]
         )
@@ -252,7 +261,8 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         return self._log.term_at(index) == self.term
 
     def _broadcast_commit(self) -> None:
-        """Send the commit index to the followers that have not received it with entries."""
+        """Send an empty AppendEntries to each follower that has not been sent the current commit index
+        yet."""
         self._commit_broadcast_ns = NEVER_NS
         for progress in self._progress.values():
             if progress.commit_index_sent < self.commit_index:

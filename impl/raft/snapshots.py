@@ -18,7 +18,8 @@ class SnapshotMixin(TermMixin):
     # ---- Compaction
 
     def compact(self, snapshot: Snapshot) -> None:
-        """Drop the log up to a snapshot that the caller has stored durably, except for the trailing entries.
+        """Drop the log entries covered by `snapshot`, which the caller has stored durably. The last few
+        (`Config.trailing_entries`) are kept for slow followers.
 
         A snapshot that is not newer than the current one is ignored. That happens when the leader's snapshot
         arrives while the caller writes its own.

@@ -161,10 +161,10 @@ class RaftState:
     # ---- Quorums
 
     def _compute_quorum_value(self, own: int, others: list[int]) -> int:
-        """Return the greatest value that a quorum of voters has reached. Modifies `others`.
+        """Return the greatest value, such as a match index or a time, that a quorum of voters has reached.
 
-        `own` is this server's value, which counts only if it is a voter. `others` has one value per other
-        voter.
+        `own` is this server's value, which counts only if this server is a voter. `others` has one value per
+        other voter, and is modified in place.
         """
         if self._is_voter:
             others.append(own)
@@ -193,7 +193,8 @@ class RaftState:
             self._rebuild_progress()
 
     def _rebuild_progress(self) -> None:
-        """Keep one `Progress` per other member. A new member is probed from the end of the leader's log."""
+        """Update the leader's `Progress` records to match the current configuration, with one for each
+        other member. Replication to a new member starts at the end of the leader's log."""
         known = self._progress
         self._progress = {}
         for server in self.configuration.servers:
@@ -212,7 +213,8 @@ class RaftState:
         self._election_deadline_ns = self._now_ns + self._draw_timeout_ns(timeout_ns)
 
     def _draw_timeout_ns(self, timeout_ns: int) -> int:
-        """Draw a timeout uniformly from [T, 2T), which makes split votes rare and short (section 5.2)."""
+        """Return a random timeout between `timeout_ns` and twice that. The randomness makes split votes
+        rare and short (section 5.2)."""
         return timeout_ns + int(self._random.random() * timeout_ns)
 
     # ---- Errors

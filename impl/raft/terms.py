@@ -32,17 +32,25 @@ class TermMixin(RaftState):
     leader."""
 
     def _should_accept_from_other_era(self, message: Message) -> bool:
-        """Return whether to accept a message whose sender has been through different manual recoveries.
+        """Return whether to accept a message from another era, that is, from a server that has been through
+        different manual recoveries.
 
         A new server accepts any request, because it takes its era from its first leader. Servers that an
-        operator recovered together accept each other, since some of them may have been recovered twice.
+        operator recovered together also accept each other's messages, because their eras differ if some of
+        them were recovered twice.
         """
         is_new = self._log.last_index == 0 and not self.configuration.servers
         is_answer = isinstance(message, AppendReply | SnapshotReply | PreVoteReply | VoteReply)
         return (is_new and not is_answer) or message.source in self._recovered
 
     def _handle_higher_term(self, message: Message) -> bool:
-        """Adopt the higher term of `message` if necessary, and return whether to handle the message."""
+        """Become a follower in the higher term of `message`, and return whether the message should be
+        processed further.
+
+        There are two exceptions, which leave the term unchanged. A pre-vote request or a granted pre-vote is
+        still processed. A vote request is dropped while a leader is active, unless it is part of a leadership
+        transfer.
+        """
         match message:
             case RequestPreVote() | PreVoteReply(granted=True):
                 return True  # A pre-vote carries a term that has not started.
@@ -52,10 +60,11 @@ class TermMixin(RaftState):
         return True
 
     def _reject_stale_term(self, message: AppendEntries | InstallSnapshot) -> None:
-        """Tell the sender that its term is over.
+        """Reject a message from the leader of an earlier term, and tell that leader the current term.
 
-        The sender may be the leader of the current term when the response arrives. The response therefore has
-        no round, time or index, and cannot be mistaken for a response to a message of that term.
+        By the time the rejection arrives, the same server may have won the current term. The rejection
+        therefore has no heartbeat round, send time or index, so that it cannot be mistaken for a response to
+        one of that server's new messages.
         """
         self._send_now.append(AppendReply(self.id, message.source, self.term, rejected=True, index=0))
 
@@ -91,7 +100,8 @@ class TermMixin(RaftState):
         self._restart_election_timer(self._config.heartbeat_timeout_ns)
 
     def _has_recent_leader_contact(self) -> bool:
-        """Return whether a leader is active, so that this server ignores elections (thesis section 4.2.3)."""
+        """Return whether this server is the leader, or has heard from the leader within the heartbeat
+        timeout. While that holds, it ignores elections (thesis section 4.2.3)."""
         if self.role is LEADER:
             return True
         return self._now_ns - self.leader_contact_ns < self._config.heartbeat_timeout_ns

@@ -38,10 +38,10 @@ class LeadershipTransferMixin(TermMixin):
         self._maybe_send_timeout_now()
 
     def _maybe_send_timeout_now(self) -> None:
-        """Tell the target to start an election once it has the whole log, and the whole log is committed.
+        """Send TimeoutNow to the target of a leadership transfer, which makes the target start an election.
 
-        With the whole log, the target can win. Waiting for the commit lets this leader report the outcome of
-        every proposal that it accepted.
+        Do nothing until the target has the whole log, so that it can win, and the whole log is committed, so
+        that this leader can report the outcome of every proposal that it accepted.
         """
         if self.transfer_target is None or self.commit_index < self._log.last_index:
             return

@@ -37,8 +37,9 @@ class Ledger(Protocol):
 
 
 class EffectReporter:
-    """A wrapper of one simulated cluster's agents that reports their requests, and the changes that those
-    cause, to a `Ledger`. It adds no `await`, so it does not affect scheduling."""
+    """An observer that reports to a `Ledger` each request made to a simulated cluster's agents, and each
+    change that takes effect. It wraps the agents without adding an `await`, so it does not affect
+    scheduling."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger

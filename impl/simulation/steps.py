@@ -45,7 +45,8 @@ Step = dict[str, Any]
 
 
 class StepRecorder:
-    """The recorder of a cluster's protocol trace. `now` returns the simulated time in seconds."""
+    """A recorder of a simulated cluster's Raft and gossip messages and state changes, each as one step of
+    a trace. `now` returns the simulated time in seconds."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -84,7 +85,8 @@ class StepRecorder:
     # --- Servers
 
     def instrument_raft(self, core: type[Raft], node: str) -> type[Raft]:
-        """Return a subclass of the watched Raft `core` that records its steps."""
+        """Return a subclass of the Raft class `core` that records its messages and state changes under
+        `node`. `core` must come from `RaftInvariants.instrument`."""
         return cast(type[Raft], type(core.__name__, (_TracedRaft, core), {"_steps": self, "_node": node}))
 
     def register_server(self, core: Raft, node: str) -> None:
@@ -113,7 +115,8 @@ class StepRecorder:
             self._in_flight[message.source, message.target].append((message, step))
 
     def _describe_raft_message(self, message: Message) -> tuple[str, str] | None:
-        """Return a message's topic and description, or None if it carries no new information."""
+        """Return a message's topic ("vote" or "log") and a sentence that describes it to the viewer.
+        Return None for a message that the trace omits, such as a repeated heartbeat."""
         term = message.term
         match message:
             case RequestPreVote():
@@ -170,8 +173,11 @@ class StepRecorder:
     # --- Members
 
     def instrument_gossip(self, core: type[Gossip], node: str, name: str) -> type[Gossip]:
-        """Return a subclass of the watched gossip `core` that records its steps if its member name is
-        `name`."""
+        """Return a subclass of the gossip class `core` that records its messages and member changes under
+        `node`. `core` must come from `GossipInvariants.instrument`.
+
+        Only an instance whose member name is `name` is recorded.
+        """
         fields = {"_steps": self, "_node": node, "_traced_name": name}
         return cast(type[Gossip], type(core.__name__, (_TracedGossip, core), fields))
 

@@ -74,9 +74,10 @@ class Watch:
         self._effects = EffectReporter(ledger)
 
     def started(self, node: str, program: ObservedRunner) -> None:
-        """Attach observers to an agent that is about to start on `node`.
+        """Attach the invariant checkers to the agent that `program` is about to start on `node`.
 
-        A server that has lost its id from its disk counts as a new server, which no earlier vote binds.
+        A server that has lost its id from its disk counts as a new server, so its earlier votes are not held
+        against it.
         """
         self._instrument_cores(node, program)
         if self._effects is not None:
@@ -130,7 +131,8 @@ class Watch:
             raise InvariantViolated(text) from violation
 
     def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
-        """Return what a write to `file` contains, so that a crash point can match it.
+        """Return the kinds of records in `data`, which `node` is writing to `file`. The simulator uses them
+        to decide whether the write triggers an injected power cut (a crash point).
 
         Examples are {"snapshot"}, {"node-id"} and {"log", "vote", "entries"}. "vote" means a vote for another
         server; a candidate's vote for itself counts as "term".
@@ -147,7 +149,8 @@ class Watch:
 
 
 def _instrument_state(state: type[StateMachine]) -> Any:
-    """Return a subclass of `state` that reports itself every `DIGEST_INTERVAL` entries."""
+    """Return a subclass of the state machine class `state` that passes itself to a callback after every
+    `DIGEST_INTERVAL` entries, so that its digest can be compared with those of other servers."""
 
     class DigestReportingStateMachine(state):  # type: ignore[valid-type,misc]
         def __init__(self, report: Any, datacenter: str, node: str, *content: Any) -> None:

@@ -39,7 +39,7 @@ _LENGTH = struct.Struct("<I")
 
 
 class _TableSummary(msgspec.Struct, frozen=True):
-    """A snapshot header's description of one table: its name, row count and index."""
+    """The name, row count and last-modified index of one table, as stored in a snapshot's header."""
 
     name: str
     rows: int
@@ -56,7 +56,8 @@ class _Header(msgspec.Struct, frozen=True):
 
 
 class _HeaderV1(msgspec.Struct, frozen=True):
-    """The header of version 1, whose only tables were the pairs and their tombstones, in this order."""
+    """The snapshot header of format version 1. That version had only two tables: the key/value pairs,
+    followed by their tombstones."""
 
     last_applied: int
     pairs: int
@@ -72,7 +73,8 @@ class _HeaderV1(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """An immutable view of the whole state at one index."""
+    """An immutable copy of the whole state after the log entry `last_applied`, from which a snapshot can
+    be encoded."""
 
     last_applied: int
     _tables: list[tuple[str, int, list[Any]]]
@@ -111,9 +113,10 @@ class StateMachine:
         return command
 
     def prepare(self, index: int, data: bytes) -> Iterator[None] | None:
-        """Return an iterator that prepares a `LongCommand` in short steps, or None for other commands.
+        """If `data` encodes a `LongCommand`, return an iterator that does the command's slow work in short
+        steps, ahead of `apply`. Otherwise return None.
 
-        No other entry may be applied between these steps and `apply`. Skipping them only makes `apply`
+        No other entry may be applied between these steps and `apply`. Skipping the steps only makes `apply`
         slower.
         """
         if not data.startswith(self._long):

@@ -29,8 +29,11 @@ class Query(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that reads the state. Its consistency mode decides which servers may answer it."""
 
     def execute(self, store: Store) -> tuple[int, Result_co]:
-        """Return (index, result). A blocking query waits until the index exceeds the one that its client
-        saw."""
+        """Run the query on `store`, and return (index, result).
+
+        `index` is the log index that serves as the result's version. A blocking query waits until it exceeds
+        the index that the client last saw.
+        """
         raise NotImplementedError
 
 
@@ -77,5 +80,6 @@ def compute_encoded_prefix(kind: type[AnyCommand]) -> bytes:
 
 
 def make_union_decoder(kinds: Iterable[type]) -> msgspec.msgpack.Decoder[Any]:
-    """Return a decoder for the union of these tagged structs. It raises msgspec.MsgspecError."""
+    """Return a msgpack decoder that accepts any of the tagged struct classes `kinds`. The decoder raises
+    msgspec.MsgspecError for other input."""
     return msgspec.msgpack.Decoder(Union[tuple(kinds)])  # noqa: UP007 - there is no other way to write it

@@ -9,7 +9,8 @@ Answer = TypeVar("Answer")
 
 
 class ResultCache:
-    """A least-recently-used cache of query results, each valid for one version."""
+    """A least-recently-used cache of query results. Each result is stored with the version of the state
+    that it came from, and is reused only for that version."""
 
     def __init__(self, size: int) -> None:
         """Create a cache that holds up to `size` results."""
@@ -18,7 +19,8 @@ class ResultCache:
         """The (version, result) pair of each query, least recently used first."""
 
     def get(self, query: object, version: object, make: Callable[[], Answer]) -> Answer:
-        """Return the result cached for this query and version, or call `make`. Do not modify the result."""
+        """Return the result cached for this query and version. If there is none, compute it with `make`
+        and cache it. Do not modify the result."""
         entry = self._entries.pop(query, None)
         if entry is None or entry[0] != version:
             entry = version, make()

@@ -210,7 +210,11 @@ class Store:
     # Watches
 
     def run_tracked(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
-        """Run a query, and return its result with the watches that cover everything that it read."""
+        """Run `query`, and return its result with the keys and prefixes that it read.
+
+        Each key or prefix is paired with the function that registers a watch on it, so that a blocking query
+        can wait for the result to change.
+        """
         seen: list[Registration] = []
         self.seen = seen
         try:
@@ -227,7 +231,8 @@ class Store:
                 watch.wake()
 
     def wake_all(self) -> None:
-        """Wake all watches, because the whole state or the leader may have changed."""
+        """Run the callbacks of all watches and clear the result cache. Call this when the whole state or
+        the leader may have changed."""
         self._invalidate_cache_and_watches()
         self.wake()
 

@@ -3,7 +3,7 @@
 To miss no change, read and register without an `await` in between:
 
     while True:
-        answer, seen = store.look(query)
+        answer, seen = store.run_tracked(query)
         if ...: return answer
         changed = asyncio.Event()
         watches = [register(name, changed.set) for register, name in seen]
@@ -26,7 +26,8 @@ LONG_KEY = 1024
 
 
 class Watch:
-    """A registered watch, active until `cancel`. Watches are compared by identity."""
+    """A callback that is registered for changes to one key or key prefix, until `cancel` is called.
+    Watches are compared by identity."""
 
     def __init__(self, registry: dict[str, dict[Watch, None]], name: str, wake: Callable[[], None]) -> None:
         """Register the watch. Callers use `Watches.on_key` or `Watches.on_prefix` instead."""
@@ -59,7 +60,8 @@ class Watches:
     """
 
     def __init__(self, touched: dict[Watch, None]) -> None:
-        """Create an empty registry that adds the watches to be woken to `touched`."""
+        """Create an empty registry. When a watched key changes, its watches are added to `touched`, the
+        store's ordered set of watches to wake."""
         # The inner dictionaries are ordered sets, so that the order is the same in every process.
         self._on_key: dict[str, dict[Watch, None]] = {}
         self._on_prefix: dict[str, dict[Watch, None]] = {}
@@ -79,7 +81,8 @@ class Watches:
         return sum(len(waiting) for registry in registries for waiting in registry.values())
 
     def touch(self, key: str) -> None:
-        """Mark the watches on `key` and on its prefixes to be woken."""
+        """Record that `key` has changed, so that the next `Store.wake` wakes the watches on that key and
+        on its prefixes."""
         if self._on_key:
             self._touched.update(self._on_key.get(key, {}))
         if self._on_prefix:
@@ -87,7 +90,7 @@ class Watches:
                 self._touched.update(self._on_prefix.get(prefix, {}))
 
     def touch_sorted(self, keys: Sequence[str]) -> None:
-        """Mark the watches on any of `keys` to be woken. The keys must be sorted.
+        """Record that all of `keys` have changed, as `touch` does for one key. The keys must be sorted.
 
         If there are more keys than watches, each watch is looked up in `keys` by binary search.
         """

@@ -29,8 +29,8 @@ class UnknownVersion(CorruptData):
 class DiskFailed(StorageError):
     """The operating system could not read, write or flush (ENOSPC, EIO, ...).
 
-    The disk's content is unknown until the storage is reopened, so it refuses further calls. Free some space
-    or replace the disk, and restart the agent.
+    The disk's content is then unknown, so `Storage` refuses further calls until it is reopened. Free some
+    space or replace the disk, and restart the agent.
     """
 
     def __init__(self, file: str, errno: int | None, why: str) -> None:

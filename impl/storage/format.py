@@ -71,7 +71,8 @@ SNAPSHOT_HEADER_BYTES = _SNAPSHOT_HEADER.size + _CHECKSUM.size
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """The content of one log write. Its fields are replayed in order."""
+    """The content of one write to the log. At startup its fields are applied in order: the term and vote
+    (`hard_state`), then `restart`, then the entries."""
 
     hard_state: HardState | None
     restart: tuple[int, int] | None
@@ -124,7 +125,12 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
 
 
 def decode_segment_header(file: str, data: bytes, number: int) -> SegmentHeader:
-    """Decode a segment's header. Raises CorruptData: segments are created atomically, so it is never torn."""
+    """Decode the header of the log segment that should have this `number`. `file` is its name, for error
+    messages.
+
+    Any damage raises CorruptData. Segments are created atomically, so a power cut cannot explain a bad
+    header.
+    """
     _check_header(file, data, SEGMENT_MAGIC, SEGMENT_HEADER_BYTES)
     header = SegmentHeader(*_SEGMENT_HEADER.unpack_from(data)[2:])
     if header.number != number:
@@ -139,7 +145,11 @@ def encode_batch(batch: Batch, segment: int, number: int) -> bytes:
 
 
 def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) -> Segment:
-    """Read the batches. Only the newest segment may have a torn tail. Raises CorruptData."""
+    """Decode the batches in the content `data` of a log segment. Raises CorruptData if one is damaged.
+
+    If the segment is the `newest`, an incomplete last write (a torn tail) is not an error, and is reported in
+    `Segment.cut`.
+    """
     batches: list[tuple[int, Batch]] = []
     offset = SEGMENT_HEADER_BYTES
     due = header.first_batch
@@ -174,7 +184,10 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(file: str, content: bytes) -> Snapshot:
-    """Decode a snapshot file. Raises CorruptData: the file is replaced atomically, so it is never torn."""
+    """Decode the content of a snapshot file.
+
+    Any damage raises CorruptData. The file is replaced atomically, so a power cut cannot explain it.
+    """
     _check_header(file, content, SNAPSHOT_MAGIC, SNAPSHOT_HEADER_BYTES)
     _, _, description_length, data_length, checksum = _SNAPSHOT_HEADER.unpack_from(content)
     size = SNAPSHOT_HEADER_BYTES + description_length + data_length
@@ -195,9 +208,11 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
 
 
 def find_record_kinds(data: bytes, server: str) -> frozenset[str]:
-    """Return which of "term", "vote", "entries" and "restart" occur in the encoded batches.
+    """Return which kinds of records the encoded log batches in `data` contain: any of "term", "vote",
+    "entries" and "restart" (a snapshot replaced the log).
 
-    `data` may start with a segment header. A vote of `server` for itself counts as "term", not as "vote".
+    `data` may start with a segment header. `server` is the id of the writer; its vote for itself counts as
+    "term", not as "vote".
     """
     kinds: set[str] = set()
     offset = SEGMENT_HEADER_BYTES if data.startswith(SEGMENT_MAGIC) else 0
@@ -244,7 +259,10 @@ def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
 
 
 def _decode_batch_header(file: str, data: bytes, offset: int, segment: int, due: int) -> int | None:
-    """Return the payload length of the batch at `offset`, or None if its header is incomplete or damaged."""
+    """Return the payload length of the batch at `offset`, or None if its header is incomplete or damaged.
+
+    Raises CorruptData if the header is intact, but is not that of batch `expected_batch` in `segment`.
+    """
     if not _matches_checksum(data, offset, BATCH_HEADER_BYTES):
         return None
     magic, length, found_segment, found, _ = _BATCH_HEADER.unpack_from(data, offset)
@@ -261,9 +279,12 @@ def _is_payload_intact(data: bytes, offset: int, payload: bytes) -> bool:
 
 
 def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) -> bool:
-    """Return whether a power cut can explain the bad batch at `offset`; see the module's docstring.
+    """Return whether the invalid batch at `offset` looks like a write that a power cut interrupted, rather
+    than like damage.
 
-    `end` is where the batch ends according to its header, or None if the header itself is bad.
+    It does if no later data follows it, and either the file ends early or the batch has a sector of zeros.
+    `end` is where the batch ends according to its header, or None if the header itself is invalid. `segment`
+    and `expected_batch` are the numbers that its header should have.
     """
     if end is None:
         if len(data) - offset < BATCH_HEADER_BYTES:

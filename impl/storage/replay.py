@@ -33,7 +33,8 @@ def segment_file_name(number: int) -> str:
 
 @dataclass(slots=True)
 class SegmentInUse:
-    """The size and last index of a live segment, which decide when it is rotated and removed."""
+    """The number, size and last index of a segment file that is still part of the log. The size decides
+    when a new segment is started, and the last index decides when the file can be removed."""
 
     number: int
     size: int = 0
@@ -69,7 +70,8 @@ class LogTerms:
         self.last_index = index
 
     def restart(self, index: int, term: int) -> None:
-        """Drop all terms, and start again with `term` at `index`."""
+        """Forget all terms, and record only that the entry at `index` has `term`. Call this when a
+        snapshot that ends there replaces the log."""
         self._first_indexes.clear()
         self._terms.clear()
         self.append(index, term)
@@ -95,7 +97,7 @@ class ReplayResult:
 
 @dataclass(slots=True)
 class _Log:
-    """The log as replayed so far."""
+    """The term, vote and log entries that replaying the segments has produced so far."""
 
     hard_state: HardState = field(default_factory=HardState)
     restart: tuple[int, int] | None = None
@@ -117,7 +119,8 @@ class _Log:
 
     @property
     def base(self) -> int | None:
-        """The index before the first entry; None if the log has no entry and no restart record."""
+        """The index before the first entry. For an empty log it is the index of the snapshot that replaced
+        the log, or None if no snapshot did."""
         if self.entries:
             return self.entries[0].index - 1
         return self.restart[0] if self.restart else None
@@ -179,7 +182,12 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
 def _reconcile_log_with_snapshot(
     log: _Log, snapshot: Snapshot | None
 ) -> tuple[LogTerms, tuple[int, int] | None]:
-    """Return the log's terms, and the snapshot's (index, term) if the log conflicts with the snapshot."""
+    """Check the replayed log against the snapshot, and return the pair (terms, restart).
+
+    `terms` has the term of each entry that is kept. `restart` is normally None. If the log lacks the
+    snapshot's last entry and must be discarded, it is the snapshot's (index, term). Raises CorruptData if
+    there is a gap between the snapshot and the log.
+    """
     terms = LogTerms()
     index = snapshot.index if snapshot else 0
     if log.base is not None and log.base > index:

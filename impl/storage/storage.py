@@ -184,7 +184,11 @@ class Storage:
         newest.add(len(data), batch.entries)
 
     async def _begin_segment(self, kept: list[SegmentInUse], restart: tuple[int, int] | None) -> None:
-        """Write the pending records to a new segment. The log then consists of `kept` and that segment."""
+        """Create a new segment file and write the pending records to it. The log then consists of the older
+        segments `kept` and the new segment.
+
+        `restart` is the (index, term) of a snapshot that replaces the whole log, or None.
+        """
         number = self._segments[-1].number + 1 if self._segments else 1
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)
         batch = Batch(self._hard_state, restart, self._take_pending_entries())

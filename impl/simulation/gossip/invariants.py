@@ -151,8 +151,8 @@ class GossipInvariants:
             )
 
     def check_suspicion(self, core: Gossip, name: str) -> None:
-        """Check that an agent's suspicion of the member `name` times out as soon as its confirmations
-        require.
+        """Check that the timer of an agent's suspicion of the member `name` is no later than Lifeguard's
+        formula allows for the number of confirmations so far.
 
         This is the invariant Suspicions End. Call it after the agent has handled a suspect update.
         """
@@ -183,7 +183,8 @@ class GossipInvariants:
             )
 
     def check_all_members(self, core: Gossip) -> None:
-        """Check the incarnations of all members that an agent knows."""
+        """Check, for each member that an agent knows, that the known incarnation has not decreased and is
+        not higher than the member itself has ever had."""
         beliefs = self._beliefs[core.name]
         for member in core.members():
             belief = beliefs.get(member.name)
@@ -253,7 +254,8 @@ class GossipInvariants:
             )
 
     def _may_be_forgotten(self, core: Gossip, belief: _MemberView, now_ns: int) -> bool:
-        """Return whether memberlist may have dropped the member, and would then accept any incarnation."""
+        """Return whether a member has been failed or left for so long that `core` may have dropped its
+        record, and would then accept any incarnation for it. `belief` is the member's last reported state."""
         if belief.status == "failed":
             return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
         return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns

@@ -100,7 +100,8 @@ class Pool:
         return process.core
 
     def start_joined(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
-        """Start agents n1 … n`count`, join them through n1, wait for convergence, and return their names."""
+        """Start `count` agents named n1, n2, …, join them through n1, and run until all see each other as
+        alive. Return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
         for name in names:
             self.start(name, {"role": "test"}, core)
@@ -110,7 +111,8 @@ class Pool:
         return names
 
     def start_acquainted(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
-        """Start agents n1 … n`count` as an already converged pool, and return their names."""
+        """Start `count` agents named n1, n2, … that already know each other, without any join messages.
+        Return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
         join_instantly([self.start(name, {"role": "test"}, core) for name in names])
         return names
@@ -122,7 +124,8 @@ class Pool:
         self.input(name, lambda core, now_ns: core.join([self._processes[seed].address], now_ns))
 
     def input(self, name: str, call: Callable[[Gossip, int], object]) -> None:
-        """Call `call(core, now_ns)` on the agent's core, and carry out the resulting effects."""
+        """Give the agent `name` an input: run `call(core, now_ns)` with its gossip core, and carry out the
+        resulting effects."""
         process = self._processes[name]
         call(process.core, self.now_ns)
         self._run_effects(name, process)
@@ -155,7 +158,8 @@ class Pool:
             self._cut |= dict.fromkeys((source, target) for target in targets)
 
     def partition(self, *parts: Iterable[str]) -> None:
-        """Cut both directions between all parts."""
+        """Cut all links, in both directions, between agents in different groups. Each of `parts` is a
+        group of agent names."""
         groups = [list(part) for part in parts]
         for one in groups:
             for other in groups:
@@ -211,7 +215,8 @@ class Pool:
         return all(_is_healthy(self.core(observer).member(name)) for observer in live for name in live)
 
     def changes(self, change: str, name: str | None = None) -> list[LoggedEffect]:
-        """Return the logged `MemberChanged` effects of kind `change`, for the member `name` or for all."""
+        """Return the logged `MemberChanged` effects of the kind `change`, such as "failed". If `name` is
+        given, return only those about that member."""
         return [
             each
             for each in self.happened

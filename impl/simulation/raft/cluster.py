@@ -55,11 +55,12 @@ class Machine(Protocol):
         """Return a value that is equal for equal states. It is called after every entry."""
 
     def command(self, number: int) -> bytes:
-        """Return the command that a simulated client proposes as its proposal `number`."""
+        """Return an encoded command for a simulated client to propose. `number` counts the proposals, so
+        that the commands can vary."""
 
 
 class ChecksumMachine:
-    """A state machine whose state is a checksum of everything it was given."""
+    """A state machine whose whole state is a running checksum of the entries that it has applied."""
 
     def __init__(self) -> None:
         self._value = 0
@@ -225,7 +226,8 @@ class Cluster:
         return Random(f"{self._seed} {purpose}")
 
     def converge(self, within_ns: int) -> None:
-        """Check liveness: heal all faults, and require that every member applies a new command in time."""
+        """Check liveness: heal all faults, propose a new command, and raise PropertyViolated unless every
+        member applies it within `within_ns`."""
         self.faults = Faults()
         self.heal()
         for server in self.servers.values():
@@ -293,7 +295,8 @@ class Cluster:
             self.start(server)
 
     def lose_power(self, server: SimulatedServer, survivors: int) -> None:
-        """Crash a server and schedule its restart.
+        """Crash a server and schedule its restart. Only the first `survivors` of its unsynced writes reach
+        the disk.
 
         Half of the restarts are almost immediate, while the peers still rely on the server's earlier
         messages.
@@ -330,7 +333,8 @@ class Cluster:
             self._schedule_wakeup(server, core)
 
     def _schedule_wakeup(self, server: SimulatedServer, core: Raft) -> None:
-        """Schedule a wakeup at the core's current deadline. Often the deadline has moved later by then."""
+        """Schedule a tick of the server's Raft core at its current deadline. If the deadline has moved
+        later by then, as it often does, the tick is rescheduled."""
         server.wake_ns = core.deadline_ns
         self.schedule(max(self.now_ns, server.global_ns(server.wake_ns)), self._on_wakeup, server, core)
 
@@ -353,7 +357,11 @@ class Cluster:
     # ---- Disks
 
     def write(self, server: SimulatedServer, write: Effects | Snapshot) -> None:
-        """Start a disk write. A `Snapshot` argument is a snapshot that the server took itself."""
+        """Queue a write on the server's simulated disk, and start a sync unless one is running. This may
+        trigger an injected power cut.
+
+        `write` is the core's `Effects` to persist, or a snapshot that the server took itself.
+        """
         server.disk.writing.append(write)
         at_once = bool(self.faults.power_cuts) and self._disks.random() < 0.5
         if at_once and self._should_cut_power(server, write, "written"):
@@ -460,7 +468,7 @@ class Cluster:
         self._cut |= dict.fromkeys(links)
 
     def partition(self, *parts: Iterable[ServerId]) -> None:
-        """Cut all links between the parts."""
+        """Cut all links between servers in different groups. Each of `parts` is a group of server ids."""
         groups = [list(part) for part in parts]
         self.cut((a, b) for one in groups for other in groups if one is not other for a in one for b in other)
 
@@ -507,7 +515,10 @@ def make_placeholder_address(name: ServerId) -> str:
 
 
 def _classify_write(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:
-    """Return the kind of record that a write persists, for matching power cuts; None if it is empty."""
+    """Return the kind of record that `write` persists, or None if it persists nothing.
+
+    Each configured `PowerCut` is triggered by one kind of record.
+    """
     if isinstance(write, Snapshot) or write.snapshot is not None:
         return "snapshot"
     if write.hard_state is not None:

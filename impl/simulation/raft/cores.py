@@ -40,7 +40,8 @@ def make_follower(
     config: Config = Config(),  # noqa: B008 - immutable
     core: type[Raft] = Raft,
 ) -> Raft:
-    """Return a follower restarted at time 0. `log` lists the terms of its entries, from index 1."""
+    """Return a Raft core that has just restarted as a follower, at time 0. `log` lists the terms of its
+    entries, from index 1."""
     start = Snapshot(0, 0, configuration, b"")
     entries = [Entry(index, of, EntryKind.COMMAND, b"%d" % index) for index, of in enumerate(log, 1)]
     restored = Restored(HardState(term, vote), start, entries)
@@ -48,9 +49,10 @@ def make_follower(
 
 
 def make_candidate(raft: Raft) -> int:
-    """Make `raft` a candidate by expiring its election timer and granting its pre-votes. Return the time.
+    """Make `raft` a candidate by expiring its election timer and granting its pre-votes. Return the time at
+    which the timer expired.
 
-    The caller still has to take its messages.
+    Its vote requests stay queued until the caller calls `take_effects`.
     """
     now_ns = raft.deadline_ns
     raft.tick(now_ns)
@@ -63,7 +65,8 @@ def make_candidate(raft: Raft) -> int:
 def make_leader(raft: Raft) -> int:
     """Make `raft` the leader by granting it all votes, and return the time of the election.
 
-    The caller still has to take its first AppendEntries messages, and to sync its no-op entry.
+    Its first AppendEntries messages and its unsynced no-op entry stay queued until the caller calls
+    `take_effects`.
     """
     now_ns = make_candidate(raft)
     drain_messages(raft)
@@ -74,7 +77,8 @@ def make_leader(raft: Raft) -> int:
 
 
 def drain_messages(raft: Raft) -> list[Message]:
-    """Take and sync effects until there are none, and return all messages in sending order."""
+    """Call `raft.take_effects()` until no work is left, reporting each batch as written to disk. Return
+    the messages in the order in which they would be sent."""
     messages: list[Message] = []
     while effects := raft.take_effects():
         messages += effects.send_now
@@ -84,11 +88,12 @@ def drain_messages(raft: Raft) -> list[Message]:
 
 
 class Disk:
-    """A server's simulated disk: the durable state, and the pending writes, of which a crash loses a
-    suffix."""
+    """A server's simulated disk, with its durable state and a queue of unsynced writes. A crash may lose
+    the writes at the end of the queue."""
 
     def __init__(self, trailing_entries: int) -> None:
-        """Create an empty disk that keeps `trailing_entries` entries before a local snapshot."""
+        """Create an empty disk. When the server takes a snapshot, the disk keeps the last
+        `trailing_entries` entries that the snapshot covers."""
         self.hard_state = HardState()
         self.snapshot: Snapshot | None = None
         self.entries: list[Entry] = []
@@ -111,7 +116,8 @@ class Disk:
         return write
 
     def _append(self, entries: tuple[Entry, ...]) -> None:
-        """Truncate the log at the first entry's index, and append. A log that leaves a gap is discarded."""
+        """Append `entries`, replacing any stored entries from their first index on. If they do not overlap
+        or directly follow the stored log, they replace all of it."""
         kept = entries[0].index - self.entries[0].index if self.entries else 0
         if not 0 <= kept <= len(self.entries):
             kept = 0
@@ -119,7 +125,8 @@ class Disk:
         self.entries.extend(entries)
 
     def compact(self, snapshot: Snapshot) -> None:
-        """Store a local snapshot, and drop the entries that it covers except for the trailing ones."""
+        """Store a snapshot that the server took itself, unless it is not newer than the stored snapshot.
+        Drop the entries that it covers, except for the last `trailing_entries`."""
         if self.snapshot is None or snapshot.index > self.snapshot.index:
             self.snapshot = snapshot
             first = snapshot.index - self._trailing_entries + 1

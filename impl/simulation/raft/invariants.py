@@ -91,10 +91,10 @@ Core = TypeVar("Core", bound=Raft)
 
 
 class PropertyViolated(AssertionError):
-    """A violation of a Raft invariant, which involves `servers` and was found near log index `index` in
-    `term`.
+    """A violation of the Raft invariant `name`.
 
-    `expected` is the value known earlier (from the first of two servers), and `found` contradicts it.
+    `servers`, `term` and `index` say where it was found. `expected` is the value known earlier, and `found`
+    is the value that contradicts it. If two servers disagree, `expected` is the first server's value.
     """
 
     def __init__(
@@ -151,7 +151,7 @@ class _KnownEntry:
 
 @dataclass(frozen=True, slots=True)
 class _CommittedEntry:
-    """The term of the entry that was committed at an index."""
+    """The term of a committed log entry, and the first server that committed it."""
 
     term: int
     server: ServerId
@@ -305,7 +305,8 @@ class RaftInvariants:
             )
 
     def check_read(self, server: ServerId, asked: int, index: int) -> None:
-        """Check that a read's `index` is at least `asked`, the commit index when the read was requested."""
+        """Check that a linearizable read is not stale: its read index `index` must be at least `asked`,
+        the cluster's commit index when the read was requested."""
         if index < asked:
             raise self._record_violation(
                 "Linearizable Read",
@@ -367,10 +368,11 @@ class RaftInvariants:
                     self._check_match_index(other.core, progress, core)
 
     def _check_match_index(self, leader: Raft, progress: Progress, core: Raft) -> None:
-        """Check that the follower `core` really has the entry at the match index that `leader` records for
-        it.
+        """Check that the follower `core` really has the entry at `progress.match_index`, which `leader`
+        believes it has.
 
-        A leader of an earlier term is exempt, because a later leader may have replaced that entry.
+        The check is skipped if `leader` is in an earlier term than the follower, because a later leader may
+        have replaced that entry.
         """
         index = progress.match_index
         if leader.term < core.term or index <= core.log.base_index:
@@ -529,9 +531,11 @@ class RaftInvariants:
         return next((last for committed_in, last in reversed(self._committed_in) if committed_in < term), 0)
 
     def _check_leader_completeness(self, core: Raft, index: int) -> None:
-        """Check that a leader has the entry committed at `index`, and so by Log Matching all earlier ones.
+        """Check that the leader `core` has the entry committed at `index`. By Log Matching, it then has all
+        earlier entries too.
 
-        It need not have entries that a leader of a later term committed, because it may have been paused.
+        Pass only an index that was committed before the leader's term. A paused leader may rightly lack
+        entries that a later leader committed.
         """
         committed = self._committed[index]
         if index <= core.log.base_index:
@@ -551,7 +555,8 @@ class RaftInvariants:
             )
 
     def _check_lease(self, core: Raft) -> None:
-        """Check that the lease of a stale leader has expired."""
+        """Check that `core`, which still considers itself leader although a later leader has been elected,
+        no longer has a valid lease."""
         if self._clock is None or core.term in self._given_up_transfers:
             return
         if core.is_lease_valid(self._clock(core.id)):
@@ -567,11 +572,11 @@ class RaftInvariants:
             )
 
     def _check_lease_reads(self, core: Raft) -> None:
-        """Check that a leader with a valid lease has applied all entries committed before its term (Lease
-        Reads).
+        """Check that a leader with a valid lease has applied all entries committed before its term. This is
+        the invariant Lease Reads.
 
-        Checking at the time of its last input is enough, because a lease cannot become valid without an
-        input.
+        The lease is tested at the time of the leader's last input. That is enough, because a lease cannot
+        become valid without an input.
         """
         inherited = self._find_commit_index_before_term(core.term)
         if core.applied_index < inherited and core.is_lease_valid(core._now_ns):

@@ -26,7 +26,8 @@ Moment = Literal["written", "synced", "sent"]
 
 @dataclass(frozen=True, slots=True)
 class PowerCut:
-    """A crash point: each write of a `record` cuts the power at the step `when` with this probability.
+    """A rule for injecting power cuts. Whenever a server writes a record of the kind `record`, it loses power
+    with `probability`, at the step that `when` names:
 
     - `written`: before the sync completes. The write is lost, and earlier unsynced writes may be too.
     - `synced`: the write is durable, but the messages that waited for it have not been sent.
@@ -124,7 +125,8 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
     votes, logs, snapshots, members, leases = (focus == each for each in FOCUSES)
 
     def draw_rate(*values: float, common: bool = False) -> float:
-        """Return one of `values` at random, or 0. With `common`, 0 is less likely."""
+        """Return one of `values` at random if the fault is drawn to be on, and 0 otherwise. It is on with
+        probability 0.8 if `common`, and 0.25 if not."""
         return random.choice(values) if random.random() < (0.8 if common else 0.25) else 0
 
     def draw_interval_ns(*milliseconds: int, common: bool = False) -> int:

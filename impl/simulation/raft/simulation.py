@@ -84,7 +84,7 @@ class Simulation(Cluster):
         self.advance(duration_ns)
 
     def _schedule_repeatedly(self, interval_ns: int, end_ns: int, action: Callable[[Random], None]) -> None:
-        """Schedule `action` at random intervals until `end_ns`.
+        """Schedule `action` at random intervals, with a mean of `interval_ns`, until `end_ns`.
 
         The action's name seeds its random generator, so renaming an action changes the runs of all seeds.
         """
@@ -103,7 +103,8 @@ class Simulation(Cluster):
         schedule_next()
 
     def _pick_leader(self, random: Random) -> tuple[SimulatedServer, Raft] | None:
-        """Return a random server that considers itself leader and may be stale, or None if there is none."""
+        """Return a random server that considers itself leader, with its core, or None if there is no such
+        server. A later leader may already have replaced it."""
         leaders = self.leaders()
         return leaders[int(random.random() * len(leaders))] if leaders else None
 
@@ -141,7 +142,8 @@ class Simulation(Cluster):
     # ---- Faults of servers
 
     def on_elected(self, server: SimulatedServer, core: Raft) -> None:
-        """Schedule an early failure of the new leader, and possibly change the membership at once."""
+        """Inject the configured faults for a newly elected leader: schedule its crash or isolation, and
+        possibly propose a membership change at once."""
         faults, random = self.faults, self._leader_faults
         if faults.leader_life_ns_max:
             life_ns = int(random.random() * faults.leader_life_ns_max)
@@ -181,7 +183,11 @@ class Simulation(Cluster):
                 self.restart_later(server, down_ns)
 
     def _pause_one(self, random: Random) -> None:
-        """Pause the leader or a random server. When it resumes, it first receives a client's read."""
+        """Pause the leader or a random server for a random time.
+
+        If the server still considers itself leader when it resumes, its first input is a client's read, which
+        tests for stale reads.
+        """
         leader = self._pick_leader(random) if random.random() < 0.5 else None
         server, core = leader or random.choice(self.list_running_servers() or [(None, None)])
         duration_ns = int(random.random() * 6 * self.config.heartbeat_timeout_ns)
@@ -193,8 +199,11 @@ class Simulation(Cluster):
     # ---- Faults of links
 
     def _partition(self, random: Random) -> None:
-        """Inject a random partition: split the cluster in two, or cut some links or all of the leader's links
-        in one direction."""
+        """Replace the current network partition with a random one.
+
+        The new partition splits the cluster in two, cuts random links, or cuts all links to or all links from
+        the leader.
+        """
         names = list(self.servers)
         self.reached["partitions"] += 1
         match random.randrange(4):
@@ -247,8 +256,8 @@ class Simulation(Cluster):
             self.run_effects(server, core)
 
     def _snapshot_one(self, random: Random) -> None:
-        """Make a random server take a snapshot, unless it already has, or is writing, an equally recent
-        one."""
+        """Make a random running server take a snapshot of its applied state. Do nothing if that server has
+        stored, or is writing, a snapshot that is at least as recent."""
         live = self.list_running_servers()
         if not live:
             return

@@ -115,14 +115,15 @@ def contested_elections(system: System, seed: int) -> None:
 
 
 def short_reigns(system: System, seed: int) -> None:
-    """Entries replicate one at a time, and leaders crash before replicating their predecessors' entries."""
+    """Simulate leaders that fail before they have replicated their predecessors' entries, which are sent
+    one at a time."""
     faults = Faults(delay_ns_max=10 * MILLISECOND_NS, leader_life_ns_max=60 * MILLISECOND_NS)
     config = replace(FAST_CONFIG, append_entries_max=1, append_in_flight_max=1, trailing_entries=50)
     simulate(system, seed, Setting(servers=3, config=config, faults=faults, load=WRITES))
 
 
 def slow_disks(system: System, seed: int) -> None:
-    """Messages are faster than disks, and power fails in between."""
+    """Simulate disks that are much slower than the network, with power cuts between a write and its sync."""
     faults = Faults(
         loss=0.1,
         sync_ns_max=40 * MILLISECOND_NS,
@@ -241,7 +242,8 @@ STEADY = Faults(delay_ns_min=2 * MILLISECOND_NS, delay_ns_max=2 * MILLISECOND_NS
 
 
 def a_leader_fails(system: System, seed: int) -> None:
-    """Five servers have equal link delays. A new leader must emerge within six election timeouts."""
+    """Crash the leader of five servers with equal link delays, and require a new leader within six
+    election timeouts."""
     cluster = Cluster(seed, Setting(servers=5, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     _require(cluster.leaders(), "Liveness", "nobody leads after ten election timeouts")
@@ -382,8 +384,8 @@ def news_in_any_order(system: System, seed: int) -> None:
 
 
 def restart_after_many_lives(system: System, seed: int) -> None:
-    """A member with a high incarnation fails and restarts with its first one. All members must soon see it
-    alive, without having to forget it first."""
+    """Kill a member that has a high incarnation, and restart it with the initial incarnation. Require that
+    all members see it as alive again, well before they would forget its old record."""
     pool, _, core = start_pool(system, seed, 5)
     for number in range(100):
         pool.input("n2", lambda agent, now_ns, number=number: agent.set_tags({"life": str(number)}, now_ns))  # type: ignore[misc]
@@ -398,7 +400,8 @@ def restart_after_many_lives(system: System, seed: int) -> None:
 
 
 def a_member_fails(system: System, seed: int) -> None:
-    """The failure must be detected within the bound, and no suspicion may be withdrawn."""
+    """Kill a member, and require that all others see it as failed within `formulas.detection_bound_ns`,
+    without ever clearing their suspicion of it."""
     pool, _, _ = start_pool(system, seed, 4)
     pool.kill("n2")
     _require_within(
@@ -416,7 +419,8 @@ def one_bad_link(system: System, seed: int) -> None:
 
 
 def late_acks(system: System, seed: int) -> None:
-    """One of nine peers is dead, and the rest answer each ping during the next probe."""
+    """Require an agent to detect one dead peer among nine, although the other peers ack each ping so late
+    that the ack arrives during the next probe."""
     core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     for number in range(2, 11):
         alive = Alive(1, f"n{number}", wire.pack_ip_address(f"10.0.0.{number}"), 7946, b"", VERSIONS)
@@ -453,7 +457,8 @@ def a_deaf_member(system: System, seed: int) -> None:
 
 
 def a_healed_partition(system: System, seed: int) -> None:
-    """Each side has declared the other failed. All must become alive again, with no new failures."""
+    """Partition the pool until each side has declared the other failed, then heal it. Require that all
+    members see each other as alive again, with no new failures."""
     pool, names, _ = start_pool(system, seed, 6)
     pool.partition(names[:3], names[3:])
     _require_within(
@@ -516,7 +521,8 @@ def a_name_is_claimed(system: System, seed: int) -> None:
 
 
 def a_name_moves(system: System, seed: int) -> None:
-    """A member leaves, and comes back from another address. All see it there."""
+    """Make a member leave and rejoin from another address, and require that all members see it as alive
+    again."""
     pool, _, core = start_pool(system, seed, 4)
     pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(10 * SECOND)
