@@ -73,7 +73,7 @@ class ForgetsWhatIsGone(StateMachine):
         return result
 
 
-class _LocalWithoutRetry(LocalState):
+class _LocalStateWithoutRetry(LocalState):
     async def _sync_to_catalog(self) -> bool:
         try:
             return await super()._sync_to_catalog()
@@ -86,7 +86,7 @@ class NeverRepairs(Agent):
 
     def __init__(self, *parts: Any, **others: Any) -> None:
         super().__init__(*parts, **others)
-        self.local.__class__ = _LocalWithoutRetry
+        self.local.__class__ = _LocalStateWithoutRetry
 
 
 class TakesTheDeadForAlive(Agent):

@@ -18,45 +18,45 @@ from splitbrain.impl.gossip.wire import Ack, Alive, Dead, Kind, NodeState, Suspe
 class NeverRefutes(Gossip):
     """An accused member never refutes (breaks SWIM section 4.2)."""
 
-    def _refute(self, accused_incarnation: int) -> None:
+    def _refute_accusation(self, accused_incarnation: int) -> None:
         """Ignore the accusation."""
 
 
 class RefutesFromItsOwnIncarnation(Gossip):
     """63. A refutation increments the member's own incarnation and ignores the accusation's."""
 
-    def _refute(self, accused_incarnation: int) -> None:
-        super()._refute(self._me.incarnation)
+    def _refute_accusation(self, accused_incarnation: int) -> None:
+        super()._refute_accusation(self._me.incarnation)
 
 
 class ForgetsLaterDeaths(Gossip):
     """64. The higher incarnation of a dead member is not recorded, so older messages revive it."""
 
-    def _handle_dead(self, update: Dead) -> None:
+    def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)
         if node is None or not node.is_gone:
-            super()._handle_dead(update)
+            super()._handle_dead_update(update)
 
 
 class BelievesOldLife(Gossip):
     """65. Alive overrides suspect and dead at the same incarnation."""
 
-    def _is_newer_alive(self, node: Node, update: Alive) -> bool:
+    def _is_alive_update_newer(self, node: Node, update: Alive) -> bool:
         return update.incarnation >= node.incarnation
 
 
 class BuriesByHearsay(Gossip):
     """71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
 
-    def _merge_dead_state(self, state: NodeState) -> None:
-        self._handle_dead(Dead(state.incarnation, state.name, self.name))
+    def _merge_dead_member_state(self, state: NodeState) -> None:
+        self._handle_dead_update(Dead(state.incarnation, state.name, self.name))
 
 
 class TakesLeavingForFailing(Gossip):
     """73. A member that leaves is marked as failed."""
 
-    def _handle_dead(self, update: Dead) -> None:
-        super()._handle_dead(
+    def _handle_dead_update(self, update: Dead) -> None:
+        super()._handle_dead_update(
             Dead(update.incarnation, update.node, self.name if update.node != self.name else update.node)
         )
 
@@ -94,7 +94,9 @@ class ProbesAtRandom(Gossip):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         table = self._table
-        table.next_to_probe = lambda wanted, now_ns: next(iter(table.pick_random_nodes(1, wanted)), None)  # type: ignore[method-assign]
+        table.pick_next_probe_target = lambda wanted, now_ns: next(
+            iter(table.pick_random_nodes(1, wanted)), None
+        )  # type: ignore[method-assign]
 
 
 class TakesAnyAck(Gossip):
@@ -115,10 +117,10 @@ class NeverDoubtsItself(Gossip):
 class RestartsSuspicions(Gossip):
     """70. Each confirmation of a suspicion restarts its timer."""
 
-    def _handle_suspect(self, update: Suspect) -> None:
+    def _handle_suspect_update(self, update: Suspect) -> None:
         pending = self._suspicion_timers.get(update.node)
         before = 0 if pending is None else pending.suspicion.confirmations
-        super()._handle_suspect(update)
+        super()._handle_suspect_update(update)
         node = self._table.get(update.node)
         if pending is not None and node is not None and pending.suspicion.confirmations > before:
             pending.suspicion._start_ns = self._now

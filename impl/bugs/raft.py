@@ -244,8 +244,8 @@ class LabelsSnapshotsWithCommit(Raft):
 class CountsItselfOnceRemoved(Raft):
     """41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
 
-    def _compute_quorum_value(self, own: int, others: list[int]) -> int:
-        return super()._compute_quorum_value(own, others if self._is_voter else [*others, own])
+    def _find_value_reached_by_quorum(self, own: int, others: list[int]) -> int:
+        return super()._find_value_reached_by_quorum(own, others if self._is_voter else [*others, own])
 
 
 class OmitsMembershipFromSnapshots(Raft):
@@ -277,12 +277,12 @@ class CountsContactOfNonvoters(Raft):
     """42. Lease and check-quorum count replies from non-voters."""
 
     def is_lease_valid(self, now_ns: int) -> bool:
-        return bool(self._call_counting_nonvoters(super().is_lease_valid, now_ns))
+        return bool(self._call_with_nonvoters_as_voters(super().is_lease_valid, now_ns))
 
     def _has_quorum_contact(self) -> bool:
-        return bool(self._call_counting_nonvoters(super()._has_quorum_contact))
+        return bool(self._call_with_nonvoters_as_voters(super()._has_quorum_contact))
 
-    def _call_counting_nonvoters(self, question: Any, *arguments: Any) -> Any:
+    def _call_with_nonvoters_as_voters(self, question: Any, *arguments: Any) -> Any:
         voting, self._voting_progress = self._voting_progress, list(self._progress.values())
         answer = question(*arguments)
         self._voting_progress = voting

@@ -263,7 +263,7 @@ class _ChecksumIgnoringDisk(_DiskWrapper):
         written = super().read(name)
         data = bytearray(written)
         offset = log.SEGMENT_HEADER_BYTES
-        while name.startswith("log-") and log._matches_checksum(written, offset, log.BATCH_HEADER_BYTES):
+        while name.startswith("log-") and log._is_header_intact(written, offset, log.BATCH_HEADER_BYTES):
             begin = offset + log.BATCH_HEADER_BYTES
             magic, length, *place, _ = log._BATCH_HEADER.unpack_from(data, offset)
             header = log._BATCH_HEADER.pack(magic, length, *place, crc32(data[begin : begin + length]))

@@ -90,7 +90,7 @@ class TransmitQueue:
         # The callbacks run last, because they may queue new broadcasts.
         for broadcast in sent:
             if broadcast.transmits >= limit:
-                _call_on_done(broadcast)
+                _notify_broadcast_done(broadcast)
         return taken
 
     def _insert(self, broadcast: _Broadcast) -> None:
@@ -107,9 +107,9 @@ class TransmitQueue:
 
     def _remove_and_notify(self, broadcast: _Broadcast) -> None:
         self._remove(broadcast)
-        _call_on_done(broadcast)
+        _notify_broadcast_done(broadcast)
 
 
-def _call_on_done(broadcast: _Broadcast) -> None:
+def _notify_broadcast_done(broadcast: _Broadcast) -> None:
     if broadcast.on_done is not None:
         broadcast.on_done()

@@ -90,15 +90,15 @@ class Vivaldi:
         self._random = random
         self._tuning = tuning
         self._round_trips: dict[str, tuple[float, ...]] = {}
-        self._reset()
+        self._reset_coordinate()
 
-    def _reset(self) -> None:
+    def _reset_coordinate(self) -> None:
         tuning = self._tuning
         self.coordinate = Coordinate((0.0,) * tuning.dimensions, tuning.error_max, 0.0, tuning.height_min)
         self._errors = [0.0] * tuning.adjustment_window
         self._next_error = 0
 
-    def forget(self, node: str) -> None:
+    def forget_node(self, node: str) -> None:
         """Drop the round-trip samples of `node`, if there are any."""
         self._round_trips.pop(node, None)
 
@@ -114,7 +114,7 @@ class Vivaldi:
             raise ValueError("its coordinate is not finite")
         if not 0 <= round_trip_ns <= ROUND_TRIP_NS_MAX:
             raise ValueError(f"a round trip of {round_trip_ns} ns is not within 0 to {ROUND_TRIP_NS_MAX}")
-        measured = self._filter_latency(node, round_trip_ns / 1e9)
+        measured = self._record_and_smooth_round_trip(node, round_trip_ns / 1e9)
 
         round_trip, expected = max(measured, ZERO), here.distance_to(other)
         weight = here.error / max(here.error + other.error, ZERO)
@@ -132,9 +132,9 @@ class Vivaldi:
         self.coordinate = Coordinate(vector, error, adjustment, height)
         if not self.coordinate.is_finite:
             self.resets += 1
-            self._reset()
+            self._reset_coordinate()
 
-    def _filter_latency(self, node: str, round_trip: float) -> float:
+    def _record_and_smooth_round_trip(self, node: str, round_trip: float) -> float:
         """Record a round-trip time to `node`, and return the median of the recent round-trip times to that
         node."""
         kept = (*self._round_trips.get(node, ()), round_trip)[-self._tuning.round_trips_kept :]
@@ -221,10 +221,10 @@ class CoordinateCache:
         payload = self._payloads.get(node)
         return None if payload is None else _decode_coordinate(payload)
 
-    def forget(self, node: str) -> None:
+    def forget_node(self, node: str) -> None:
         """Drop the coordinate and the round-trip samples of `node`, which has been removed from the pool."""
         self._payloads.pop(node, None)
-        self._vivaldi.forget(node)
+        self._vivaldi.forget_node(node)
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -45,7 +45,7 @@ def decode_request(payload: bytes) -> bytes:
     """Return the key in a keyring query's payload. Raises MalformedMessage."""
     if payload[:1] != _REQUEST:
         raise MalformedMessage("the payload is not a key request")
-    return FieldReader("key request", wire.unpack(payload[1:])).octets("Key", wire.PACKET_BYTES_MAX)
+    return FieldReader("key request", wire.unpack(payload[1:])).read_bytes("Key", wire.PACKET_BYTES_MAX)
 
 
 def encode_report(report: KeyReport) -> bytes:
@@ -63,11 +63,13 @@ def decode_report(payload: bytes) -> KeyReport:
     if payload[:1] != _RESPONSE:
         raise MalformedMessage("the payload is not a key response")
     fields = FieldReader("key response", wire.unpack(payload[1:]))
-    keys = fields.raw("Keys") or []
+    keys = fields.read_raw("Keys") or []
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):
         raise fields.make_error("Keys", "is not an array of keys")
     names = tuple(key.decode() for key in keys)
-    return KeyReport(fields.boolean("Result"), fields.text("Message"), names, fields.text("PrimaryKey"))
+    return KeyReport(
+        fields.read_boolean("Result"), fields.read_text("Message"), names, fields.read_text("PrimaryKey")
+    )
 
 
 def list_keys(keyring: Keyring) -> KeyReport:

@@ -94,9 +94,11 @@ class Memberlist(Swim):
         self._gossip_stopped_ns: int | None = None
         """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
         # Each ticker starts at a random offset, so that nodes started together do not stay in lockstep.
-        self._start_ticker(config.probe_interval_ns, self._on_probe_timer)
-        self._start_ticker(config.gossip_interval_ns, self._on_gossip_timer)
-        self._push_pull_timer = self._start_ticker(config.push_pull_interval_ns, self._on_push_pull_timer)
+        self._schedule_first_tick(config.probe_interval_ns, self._on_probe_timer)
+        self._schedule_first_tick(config.gossip_interval_ns, self._on_gossip_timer)
+        self._push_pull_timer = self._schedule_first_tick(
+            config.push_pull_interval_ns, self._on_push_pull_timer
+        )
 
     # --- interface for the shell
 
@@ -121,7 +123,7 @@ class Memberlist(Swim):
     def tick(self, now_ns: int) -> None:
         """Advance the clock and run the expired timers. Early or repeated ticks are harmless."""
         self._advance_clock(now_ns)
-        self._timers.run(self._now)
+        self._timers.run_due_timers(self._now)
 
     def on_datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         """Handle a received datagram. A malformed one is dropped with a warning."""
@@ -174,7 +176,7 @@ class Memberlist(Swim):
         self._advance_clock(now_ns)
         self._streams.pop(token).done(reason or "no answer")
 
-    def _start_ticker(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
+    def _schedule_first_tick(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
         return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
     def _add_shared_nodes(self, nodes: Mapping[str, Node]) -> None:
@@ -182,10 +184,10 @@ class Memberlist(Swim):
 
         The push/pull interval is adjusted to the new size of the pool.
         """
-        self._table.add_shared(nodes)
+        self._table.add_shared_nodes(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
-        self._push_pull_timer = self._start_ticker(interval_ns, self._on_push_pull_timer)
+        self._push_pull_timer = self._schedule_first_tick(interval_ns, self._on_push_pull_timer)
 
     def _advance_clock(self, now_ns: int) -> None:
         self._now = max(self._now, now_ns)
@@ -213,7 +215,7 @@ class Memberlist(Swim):
         """Return the payload that Serf adds to this node's acks."""
         return b""
 
-    def _on_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
+    def _on_direct_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
         """Handle a member's direct ack, with its round-trip time and its payload."""
 
     def _has_broadcasts(self) -> bool:
@@ -230,7 +232,9 @@ class Memberlist(Swim):
             self._probe_overdue = True
 
     def _start_probe(self) -> None:
-        target = self._table.next_to_probe(lambda node: node is not self._me and not node.is_gone, self._now)
+        target = self._table.pick_next_probe_target(
+            lambda node: node is not self._me and not node.is_gone, self._now
+        )
         if target is None:
             return
         end_ns = self._now + self.config.probe_interval_ns * (self._health + 1)
@@ -242,7 +246,7 @@ class Memberlist(Swim):
             sent_ns=self._now,
             deadline_ns=end_ns,
             helpers_timer=self._timers.call_at(helpers_ns, self._on_ping_timeout),
-            end_timer=self._timers.call_at(end_ns, self._fail_probe),
+            end_timer=self._timers.call_at(end_ns, self._end_unacked_probe),
         )
         ping = wire.encode(self._make_ping(self._probe.sequence, target.name))
         if target.state is ALIVE:
@@ -307,7 +311,7 @@ class Memberlist(Swim):
             self._probe_overdue = False
             self._start_probe()
 
-    def _fail_probe(self) -> None:
+    def _end_unacked_probe(self) -> None:
         """End a probe that got no UDP ack in time. Suspect the target unless it answered over TCP."""
         probe = self._probe
         if probe is None:
@@ -319,7 +323,7 @@ class Memberlist(Swim):
         # If no helper can send a nack, every failed probe raises the awareness score.
         missing = probe.nacks_expected - probe.nacks if probe.nacks_expected else 1
         self._end_probe(probe, missing)
-        self._handle_suspect(Suspect(probe.incarnation, probe.target.name, self.name))
+        self._handle_suspect_update(Suspect(probe.incarnation, probe.target.name, self.name))
 
     # --- incoming packets
 
@@ -337,17 +341,17 @@ class Memberlist(Swim):
             case Suspect():
                 if message.node == self.name and message.incarnation < self._me.incarnation:
                     self._resend_refutation(message.accuser, source)
-                self._handle_suspect(message)
+                self._handle_suspect_update(message)
             case wire.Alive():
                 old = self._is_stale_update(message.node, message)
                 rejected = {} if old else self._find_rejected_members([(message.node, message.meta)])
                 if message.node != self.name and message.node in rejected:
                     self._warn(f"ignoring an alive message for {message.node}: {rejected[message.node]}")
-                    self._retire_replaced_member(message)
+                    self._declare_dead_if_replaced(message)
                 else:
-                    self._handle_alive(message)
+                    self._handle_alive_update(message)
             case wire.Dead():
-                self._handle_dead(message)
+                self._handle_dead_update(message)
             case wire.User():
                 self._on_user_message(message.payload)
             case _:
@@ -374,7 +378,7 @@ class Memberlist(Swim):
             and known.address == wire.unpack_address(update.address, update.port)
         )
 
-    def _retire_replaced_member(self, update: wire.Alive | wire.NodeState) -> None:
+    def _declare_dead_if_replaced(self, update: wire.Alive | wire.NodeState) -> None:
         """Declare the member named in a rejected alive `update` dead, if a new node has replaced that member.
 
         It has been replaced if the update has the member's address but different metadata. The old record is
@@ -386,7 +390,7 @@ class Memberlist(Swim):
         if known is None or known is self._me or known.is_gone or known.meta == update.meta:
             return
         if known.address == wire.unpack_address(update.address, update.port):
-            self._handle_dead(wire.Dead(known.incarnation, name, self.name))
+            self._handle_dead_update(wire.Dead(known.incarnation, name, self.name))
 
     def _resend_refutation(self, accuser: str, source: Address) -> None:
         """Send this node's alive update directly to `accuser`, a member that missed this node's refutation
@@ -442,7 +446,7 @@ class Memberlist(Swim):
         if probe is not None and probe.sequence == ack.sequence:
             round_trip_ns = self._now - probe.sent_ns
             if round_trip_ns < self.config.probe_timeout_ns:  # A later ack may have come through a helper.
-                self._on_ack(probe.target.name, round_trip_ns, ack.payload)
+                self._on_direct_ack(probe.target.name, round_trip_ns, ack.payload)
             self._end_probe(probe, -1)
             return
         relay = self._relays.pop(ack.sequence, None)
@@ -473,7 +477,7 @@ class Memberlist(Swim):
         limit = self._compute_retransmit_limit()
         taken = self._broadcasts.take_for_packet(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
         return taken + self._take_user_broadcasts(
-            bytes_free - wire.compound_size(taken), count_max - len(taken)
+            bytes_free - wire.compute_compound_size(taken), count_max - len(taken)
         )
 
     def _compute_retransmit_limit(self) -> int:
@@ -565,7 +569,7 @@ class Memberlist(Swim):
             for node in alive:
                 if node.name in rejected:
                     self._warn(f"ignoring member {node.name} from {source[0]}: {rejected[node.name]}")
-                    self._retire_replaced_member(node)
+                    self._declare_dead_if_replaced(node)
             nodes = [node for node in nodes if node.name not in rejected]
         self._merge_node_states(nodes)
         try:

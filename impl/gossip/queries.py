@@ -80,19 +80,19 @@ def encode(query: Query, timeout_ns: int) -> bytes:
 def decode(payload: bytes) -> Query:
     """Decode a query from the payload of a user message. Raises MalformedMessage."""
     fields = FieldReader("query", wire.unpack(payload[1:]))
-    filters = fields.raw("Filters") or []
+    filters = fields.read_raw("Filters") or []
     if not isinstance(filters, list) or not all(isinstance(one, bytes) and one for one in filters):
         raise fields.make_error("Filters", "is not an array of filters")
     return Query(
-        fields.integer("LTime", _LAMPORT_MAX),
-        fields.integer("ID", 0xFFFF_FFFF),
-        fields.text("Name"),
-        fields.octets("Payload", wire.PACKET_BYTES_MAX),
-        wire.unpack_address(fields.address("Addr"), fields.integer("Port", 0xFFFF)),
-        fields.text("SourceNode"),
+        fields.read_integer("LTime", _LAMPORT_MAX),
+        fields.read_integer("ID", 0xFFFF_FFFF),
+        fields.read_text("Name"),
+        fields.read_bytes("Payload", wire.PACKET_BYTES_MAX),
+        wire.unpack_address(fields.read_address("Addr"), fields.read_integer("Port", 0xFFFF)),
+        fields.read_text("SourceNode"),
         tuple(filters),
-        fields.integer("Flags", 0xFFFF_FFFF),
-        fields.integer("RelayFactor", 0xFF),
+        fields.read_integer("Flags", 0xFFFF_FFFF),
+        fields.read_integer("RelayFactor", 0xFF),
     )
 
 
@@ -112,11 +112,11 @@ def decode_response(payload: bytes) -> Response:
     """Decode a response from the payload of a user message. Raises MalformedMessage."""
     fields = FieldReader("answer to a query", wire.unpack(payload[1:]))
     return Response(
-        fields.integer("LTime", _LAMPORT_MAX),
-        fields.integer("ID", 0xFFFF_FFFF),
-        fields.name("From"),
-        fields.octets("Payload", wire.PACKET_BYTES_MAX),
-        bool(fields.integer("Flags", 0xFFFF_FFFF) & _ACK),
+        fields.read_integer("LTime", _LAMPORT_MAX),
+        fields.read_integer("ID", 0xFFFF_FFFF),
+        fields.read_name("From"),
+        fields.read_bytes("Payload", wire.PACKET_BYTES_MAX),
+        bool(fields.read_integer("Flags", 0xFFFF_FFFF) & _ACK),
     )
 
 
@@ -137,9 +137,9 @@ def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
         header = FieldReader("relay", unpacker.unpack())
     except wire.MSGPACK_ERRORS as error:
         raise MalformedMessage(f"relay: not msgpack: {str(error) or type(error).__name__}") from None
-    to = FieldReader("relay", header.raw("DestAddr"))
-    address = wire.unpack_address(to.address("IP"), to.integer("Port", 0xFFFF))
-    return address, header.text("DestName"), payload[1 + unpacker.tell() :]
+    to = FieldReader("relay", header.read_raw("DestAddr"))
+    address = wire.unpack_address(to.read_address("IP"), to.read_integer("Port", 0xFFFF))
+    return address, header.read_text("DestName"), payload[1 + unpacker.tell() :]
 
 
 def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
@@ -150,7 +150,7 @@ def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
     if encoded[0] == _ONLY_TAG and isinstance(body, dict):
         fields = FieldReader("filter", body)
         try:
-            return make_matcher(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
+            return make_matcher(fields.read_text("Expr"))(tags.get(fields.read_text("Tag"), ""))
         except ValueError as error:
             raise MalformedMessage(f"the filter of a query: {error}") from None
     raise MalformedMessage(f"invalid query filter of type {encoded[0]}")

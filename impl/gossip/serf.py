@@ -95,12 +95,12 @@ class Gossip(SerfMembership):
         query = Query(
             self._query_clock.time, id_, name, payload, self._me.address, self.name, relay_factor=relay_factor
         )
-        timeout_ns = formulas.query_timeout_ns(self.config.gossip_interval_ns, self._table.live)
+        timeout_ns = formulas.query_timeout_ns(self.config.gossip_interval_ns, self._table.live_count)
         encoded = queries.encode(query, timeout_ns)
         if len(encoded) > queries.BYTES_MAX:
             raise TooLarge(f"query {name!r} takes {len(encoded)} bytes, {queries.BYTES_MAX} are allowed")
-        timer = self._timers.call_at(self._now + timeout_ns, partial(self._close_query, id_))
-        self._open_queries[id_] = _OpenQuery(query.lamport_time, self._table.live, timer, {})
+        timer = self._timers.call_at(self._now + timeout_ns, partial(self._finish_query, id_))
+        self._open_queries[id_] = _OpenQuery(query.lamport_time, self._table.live_count, timer, {})
         self._handle_query(encoded)
         return id_
 
@@ -142,10 +142,10 @@ class Gossip(SerfMembership):
         self._send(query.asker, wire.encode(wire.User(message)), self._table.get(query.asker_name))
         if 0 < query.relay_factor < len(self._records):
             relay = wire.encode(wire.User(queries.encode_relay(query.asker, query.asker_name, message)))
-            for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay):
+            for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay_responses):
                 self._send(node.address, relay, node)
 
-    def _can_relay(self, node: Node) -> bool:
+    def _can_relay_responses(self, node: Node) -> bool:
         return node is not self._me and node.state is ALIVE and node.versions[1] >= _PROTOCOL_RELAY
 
     def _relay_response(self, payload: bytes) -> None:
@@ -161,9 +161,9 @@ class Gossip(SerfMembership):
         question.payloads.setdefault(response.node, response.payload)
         if len(question.payloads) >= question.asked:
             question.timer.cancel()
-            self._close_query(response.id)
+            self._finish_query(response.id)
 
-    def _close_query(self, id_: int) -> None:
+    def _finish_query(self, id_: int) -> None:
         question = self._open_queries.pop(id_)
         self._effects.append(QueryResult(id_, question.payloads, question.asked))
 
@@ -198,7 +198,7 @@ class Gossip(SerfMembership):
     def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         limit = self._compute_retransmit_limit()
         intents = self._intents_queue.take_for_packet(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
-        bytes_free -= wire.compound_size(intents)
+        bytes_free -= wire.compute_compound_size(intents)
         events = self._events_queue.take_for_packet(
             bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max - len(intents)
         )

@@ -129,7 +129,7 @@ class SerfMembership(Memberlist):
         self._coordinates = CoordinateCache(name, random)
         self._phase: _Phase = "member"
         self._leave_timer: Timer | None = None
-        self._on_alive(self._me)
+        self._on_member_alive(self._me)
         self._timers.call_at(now_ns + config.reap_interval_ns, self._on_reap_timer)
         self._timers.call_at(now_ns + config.reconnect_interval_ns, self._on_reconnect_timer)
 
@@ -192,7 +192,7 @@ class SerfMembership(Memberlist):
         intent = LeaveIntent(self._clock.time, self.name)
         self._clock.increment()
         self._handle_leave_intent(intent)
-        if self._table.live <= 1:
+        if self._table.live_count <= 1:
             self._announce_own_death()
             return
         self._leave_timer = self._timers.call_at(
@@ -220,12 +220,12 @@ class SerfMembership(Memberlist):
         self._advance_clock(now_ns)
         if self._leaving:
             return
-        self._change_meta(meta)
-        self._on_update(self._me)
+        self._set_and_broadcast_metadata(meta)
+        self._on_member_metadata_changed(self._me)
 
     # --- membership events from memberlist
 
-    def _on_alive(self, node: Node) -> None:
+    def _on_member_alive(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is None:
             record = _MemberRecord(
@@ -251,26 +251,26 @@ class SerfMembership(Memberlist):
             self._failed.pop(node.name, None)
             self._left.pop(node.name, None)
         self._copy_node_to_record(node, record)
-        self._emit_change("joined", record)
+        self._emit_member_change("joined", record)
 
-    def _on_update(self, node: Node) -> None:
+    def _on_member_metadata_changed(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
             record = self._records.get_mutable(node.name)
             self._copy_node_to_record(node, record)
-            self._emit_change("updated", record)
+            self._emit_member_change("updated", record)
 
-    def _on_suspect(self, node: Node) -> None:
+    def _on_member_suspected(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
-            self._emit_change("suspected", record)
+            self._emit_member_change("suspected", record)
 
     def _on_suspicion_cleared(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
-            self._emit_change("cleared", record)
+            self._emit_member_change("cleared", record)
 
-    def _on_dead_or_left(self, node: Node) -> None:
+    def _on_member_dead_or_left(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is None or record.status in ("left", "failed"):
             return
@@ -280,11 +280,11 @@ class SerfMembership(Memberlist):
         if record.status == "leaving" or node.state is LEFT:
             record.status = "left"
             self._left[record.name] = record
-            self._emit_change("left", record)
+            self._emit_member_change("left", record)
         else:
             record.status, record.tried_ns = "failed", 0
             self._failed[record.name] = record
-            self._emit_change("failed", record)
+            self._emit_member_change("failed", record)
 
     def _copy_node_to_record(self, node: Node, record: _MemberRecord) -> None:
         record.address, record.versions, record.incarnation = node.address, node.versions, node.incarnation
@@ -294,7 +294,7 @@ class SerfMembership(Memberlist):
             self._warn(f"ignoring the malformed tags of {node.name}: {error}")
             record.tags = {}
 
-    def _emit_change(self, change: Change, record: _MemberRecord) -> None:
+    def _emit_member_change(self, change: Change, record: _MemberRecord) -> None:
         self._effects.append(MemberChanged(change, self._make_member(record)))
 
     def _make_member(self, record: _MemberRecord) -> Member:
@@ -334,7 +334,7 @@ class SerfMembership(Memberlist):
             record.status = "left"
             del self._failed[record.name]
             self._left[record.name] = record
-            self._emit_change("left", record)
+            self._emit_member_change("left", record)
         if intent.prune and record.name != self.name:
             self._prune_member(record)
         return True
@@ -351,7 +351,9 @@ class SerfMembership(Memberlist):
         record.status_time = intent.lamport_time
         if record.status == "leaving":
             record.status = "alive"
-            self._emit_change("updated", record)  # Observers that list only alive members need this event.
+            self._emit_member_change(
+                "updated", record
+            )  # Observers that list only alive members need this event.
         return True
 
     def _buffer_intent(self, intent: JoinIntent | LeaveIntent) -> bool:
@@ -384,8 +386,8 @@ class SerfMembership(Memberlist):
         del self._records[record.name]
         self._failed.pop(record.name, None)
         self._left.pop(record.name, None)
-        self._coordinates.forget(record.name)
-        self._emit_change("reaped", record)
+        self._coordinates.forget_node(record.name)
+        self._emit_member_change("reaped", record)
 
     # --- joining and leaving
 
@@ -403,8 +405,8 @@ class SerfMembership(Memberlist):
             return
         self._leaving = True
         self._cancel_leave_timer()
-        alone = self._table.live <= 1
-        self._handle_dead(Dead(self._me.incarnation, self.name, self.name))
+        alone = self._table.live_count <= 1
+        self._handle_dead_update(Dead(self._me.incarnation, self.name, self.name))
         if alone:
             self._finish_leave()
         else:
@@ -476,7 +478,7 @@ class SerfMembership(Memberlist):
     def _encode_ack_payload(self) -> bytes:
         return self._coordinates.encode_ack_payload()
 
-    def _on_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
+    def _on_direct_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
         try:
             self._coordinates.record_ack(name, round_trip_ns, payload)
         except (MalformedMessage, ValueError) as error:

@@ -117,18 +117,18 @@ def decode(data: bytes) -> Message | None:
         case _MessageType.LEAVE:
             fields = FieldReader("leave intent", wire.unpack(data[1:]))
             return LeaveIntent(
-                _read_lamport_time(fields, "LTime"), fields.name("Node"), fields.boolean("Prune")
+                _read_lamport_time(fields, "LTime"), fields.read_name("Node"), fields.read_boolean("Prune")
             )
         case _MessageType.JOIN:
             fields = FieldReader("join intent", wire.unpack(data[1:]))
-            return JoinIntent(_read_lamport_time(fields, "LTime"), fields.name("Node"))
+            return JoinIntent(_read_lamport_time(fields, "LTime"), fields.read_name("Node"))
         case _MessageType.USER_EVENT:
             fields = FieldReader("user event", wire.unpack(data[1:]))
             return EventMessage(
                 _read_lamport_time(fields, "LTime"),
-                fields.text("Name"),
-                fields.octets("Payload", wire.PACKET_BYTES_MAX),
-                fields.boolean("CC"),
+                fields.read_text("Name"),
+                fields.read_bytes("Payload", wire.PACKET_BYTES_MAX),
+                fields.read_boolean("CC"),
             )
         case kind if _MessageType.USER_EVENT < kind <= _RELAY:
             return None
@@ -160,7 +160,7 @@ def decode_state(data: bytes) -> UserState:
     if data[:1] != bytes((_MessageType.PUSH_PULL,)):
         raise MalformedMessage("user state is not Serf's push/pull")
     fields = FieldReader("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
-    times = fields.raw("StatusLTimes") or {}
+    times = fields.read_raw("StatusLTimes") or {}
     if not isinstance(times, dict) or not all(
         type(time) is int and 0 <= time <= LAMPORT_MAX for time in times.values()
     ):
@@ -199,24 +199,24 @@ def decode_tags(meta: bytes) -> dict[str, str]:
 def _decode_event_buffer(values: list[object]) -> tuple[EventBucket | None, ...]:
     if values.count(None) == len(values):  # Fast path: usually all 512 slots are empty.
         return (None,) * len(values)
-    return tuple(None if value is None else _decode_events(value) for value in values)
+    return tuple(None if value is None else _decode_event_bucket(value) for value in values)
 
 
-def _decode_events(value: object) -> EventBucket:
+def _decode_event_bucket(value: object) -> EventBucket:
     fields = FieldReader("events", value)
     events = []
     for item in _read_list(fields, "Events"):
         event = FieldReader("event", item)
-        events.append((event.text("Name"), event.octets("Payload", wire.PACKET_BYTES_MAX)))
+        events.append((event.read_text("Name"), event.read_bytes("Payload", wire.PACKET_BYTES_MAX)))
     return EventBucket(_read_lamport_time(fields, "LTime"), tuple(events))
 
 
 def _read_lamport_time(fields: FieldReader, field: str) -> int:
-    return fields.integer(field, LAMPORT_MAX)
+    return fields.read_integer(field, LAMPORT_MAX)
 
 
 def _read_list(fields: FieldReader, field: str) -> list[object]:
-    value = fields.raw(field)
+    value = fields.read_raw(field)
     if value is None:
         return []
     if not isinstance(value, list):

@@ -91,7 +91,7 @@ class StreamReader:
         header = self._read_header("push/pull header")
         if header is None:
             return None
-        count = header.integer("Nodes", wire.PUSH_PULL_NODES_MAX)
+        count = header.read_integer("Nodes", wire.PUSH_PULL_NODES_MAX)
         while self._tail is None and len(self._nodes) < count:
             data = self._read_next_raw_value()
             if data is None:
@@ -100,7 +100,7 @@ class StreamReader:
         user_state = self._read_trailing_bytes("push/pull header", "UserStateLen")
         if user_state is None:
             return None
-        return wire.PushPull(header.boolean("Join"), tuple(self._nodes), user_state)
+        return wire.PushPull(header.read_boolean("Join"), tuple(self._nodes), user_state)
 
     def _read_header(self, name: str) -> FieldReader | None:
         if self._header is None:
@@ -118,7 +118,7 @@ class StreamReader:
         header = self._read_header(name)
         if header is None:
             return None
-        size = header.integer(field, wire.STREAM_BYTES_MAX)
+        size = header.read_integer(field, wire.STREAM_BYTES_MAX)
         if self._tail is None:
             # What the unpacker was fed beyond the last value is the beginning of the tail.
             self._tail = bytearray(self._unpacker.read_bytes(self._received))

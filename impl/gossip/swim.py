@@ -98,19 +98,19 @@ class Swim:
 
     # --- hooks for subclasses
 
-    def _on_alive(self, node: Node) -> None:
+    def _on_member_alive(self, node: Node) -> None:
         """Handle a member that has joined, or has returned after being dead or left."""
 
-    def _on_update(self, node: Node) -> None:
+    def _on_member_metadata_changed(self, node: Node) -> None:
         """Handle a change of a member's metadata."""
 
-    def _on_suspect(self, node: Node) -> None:
+    def _on_member_suspected(self, node: Node) -> None:
         """Handle a member that has become suspect."""
 
     def _on_suspicion_cleared(self, node: Node) -> None:
         """Handle a suspect that has refuted its suspicion."""
 
-    def _on_dead_or_left(self, node: Node) -> None:
+    def _on_member_dead_or_left(self, node: Node) -> None:
         """Handle a member that has died or left."""
 
     def _on_leave_broadcast_done(self) -> None:
@@ -118,7 +118,7 @@ class Swim:
 
     # --- membership updates
 
-    def _handle_alive(self, update: Alive) -> None:
+    def _handle_alive_update(self, update: Alive) -> None:
         if update.node == self.name:
             self._handle_alive_about_self(update)
             return
@@ -149,7 +149,7 @@ class Swim:
                     f"{_format_address(node.address)}, and claimed by {claimant}"
                 )
                 return
-        if not moves and not self._is_newer_alive(node, update):
+        if not moves and not self._is_alive_update_newer(node, update):
             return
         update = self._cap_incarnation(update, node)
         node = self._table.get_mutable(node)
@@ -161,14 +161,14 @@ class Swim:
         if was is not ALIVE:
             self._table.set_state(node, ALIVE, self._now)
         if was in (DEAD, LEFT):
-            self._on_alive(node)
+            self._on_member_alive(node)
             return
         if was is SUSPECT:
             self._on_suspicion_cleared(node)
         if meta_was != update.meta:
-            self._on_update(node)
+            self._on_member_metadata_changed(node)
 
-    def _is_newer_alive(self, node: Node, update: Alive) -> bool:
+    def _is_alive_update_newer(self, node: Node, update: Alive) -> bool:
         """Return whether an alive update has a higher incarnation than the known one (SWIM section 4.2)."""
         return update.incarnation > node.incarnation
 
@@ -182,7 +182,7 @@ class Swim:
             return
         same = update.meta == self._me.meta and update.versions == self._me.versions
         if update.incarnation > self._me.incarnation or not same:
-            self._refute(update.incarnation)
+            self._refute_accusation(update.incarnation)
 
     def _can_reclaim_name(self, node: Node) -> bool:
         """Return whether a member at another address may take over the name of `node`.
@@ -202,7 +202,7 @@ class Swim:
         self._warn(f"{update.node} jumped from incarnation {node.incarnation} to {update.incarnation}")
         return replace(update, incarnation=highest)
 
-    def _handle_suspect(self, update: Suspect) -> None:
+    def _handle_suspect_update(self, update: Suspect) -> None:
         node = self._table.get(update.node)
         if node is self._me:
             self._handle_accusation(update)
@@ -238,11 +238,11 @@ class Swim:
         )
         timer = self._timers.call_at(suspicion.deadline_ns, partial(self._on_suspicion_timeout, node))
         self._suspicion_timers[node.name] = _SuspicionTimer(suspicion, timer)
-        self._on_suspect(node)
+        self._on_member_suspected(node)
 
     def _on_suspicion_timeout(self, node: Node) -> None:
         """Declare a suspect dead after its suspicion has timed out."""
-        self._handle_dead(Dead(node.incarnation, node.name, self.name))
+        self._handle_dead_update(Dead(node.incarnation, node.name, self.name))
 
     def _cancel_suspicion(self, node: Node) -> None:
         """Cancel the node's suspicion, if it has one."""
@@ -250,7 +250,7 @@ class Swim:
         if pending is not None:
             pending.timer.cancel()
 
-    def _handle_dead(self, update: Dead) -> None:
+    def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)
         if node is self._me and not self._leaving:
             self._handle_accusation(update)
@@ -266,7 +266,7 @@ class Swim:
         self._broadcast(update)
         left = update.accuser == update.node
         self._table.set_state(node, LEFT if left else DEAD, self._now)
-        self._on_dead_or_left(node)
+        self._on_member_dead_or_left(node)
 
     def _handle_accusation(self, update: Suspect | Dead) -> None:
         """Refute an update that says that this node is suspect or dead, unless this node is leaving.
@@ -277,9 +277,9 @@ class Swim:
         """
         ahead = self._me.incarnation - update.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:
-            self._refute(update.incarnation)
+            self._refute_accusation(update.incarnation)
 
-    def _refute(self, accused_incarnation: int) -> None:
+    def _refute_accusation(self, accused_incarnation: int) -> None:
         """Refute the claim that this node is suspect or dead, by broadcasting an alive update with an
         incarnation above `accused_incarnation`. Also worsen this node's `health_score` by one."""
         self._raise_incarnation(accused_incarnation)
@@ -299,7 +299,7 @@ class Swim:
     def _raise_incarnation(self, above: int = 0) -> None:
         self._me.incarnation = min(max(self._me.incarnation, above) + 1, INCARNATION_MAX)
 
-    def _change_meta(self, meta: bytes) -> None:
+    def _set_and_broadcast_metadata(self, meta: bytes) -> None:
         self._me.meta = meta
         self._raise_incarnation()
         self._broadcast_alive()
@@ -321,11 +321,11 @@ class Swim:
         get = self._table.get
         for state in nodes:
             node = get(state.name)
-            if node is not None and state.state is not SUSPECT and node.has_state(state):
+            if node is not None and state.state is not SUSPECT and node.matches_remote_state(state):
                 continue  # Fast path: in a large pool nearly all states are unchanged.
             match state.state:
                 case State.ALIVE:
-                    self._handle_alive(
+                    self._handle_alive_update(
                         Alive(
                             state.incarnation,
                             state.name,
@@ -336,19 +336,19 @@ class Swim:
                         )
                     )
                 case State.LEFT:
-                    self._handle_dead(Dead(state.incarnation, state.name, state.name))
+                    self._handle_dead_update(Dead(state.incarnation, state.name, state.name))
                 case State.DEAD:
-                    self._merge_dead_state(state)
+                    self._merge_dead_member_state(state)
                 case State.SUSPECT:
-                    self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
+                    self._handle_suspect_update(Suspect(state.incarnation, state.name, self.name))
 
-    def _merge_dead_state(self, state: NodeState) -> None:
+    def _merge_dead_member_state(self, state: NodeState) -> None:
         """Mark a member that a peer's push/pull reports as dead as only suspect.
 
         After a partition heals, the peer may wrongly consider all members on this side dead (rule 5 of this
         module).
         """
-        self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
+        self._handle_suspect_update(Suspect(state.incarnation, state.name, self.name))
 
     def _find_version_conflict(self, nodes: Iterable[NodeState]) -> str:
         """Return why the protocol versions of `nodes` and the known members conflict, or "" if they do not.

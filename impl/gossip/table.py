@@ -8,8 +8,8 @@ Rules
 2. A node is removed at the end of a round if it has been dead for longer than `gossip_to_the_dead_ns`, or has
    left for longer than `tombstone_timeout_ns`.
 3. Picking k random members takes O(k) time, as long as most members qualify.
-4. A node from `get`, `nodes`, `pick_random_nodes` or `next_to_probe` may be shared with other agents of this
-   process. Call `get_mutable` before modifying it.
+4. A node from `get`, `nodes`, `pick_random_nodes` or `pick_next_probe_target` may be shared with other
+   agents of this process. Call `get_mutable` before modifying it.
 
 Source: memberlist state.go `probe`, `resetNodes`; util.go `kRandomNodes`, `moveDeadNodes`.
 """
@@ -48,7 +48,7 @@ class Node:
         self.address_bytes, self.port = address_bytes, port
         self.address = unpack_address(address_bytes, port)
 
-    def has_state(self, state: NodeState) -> bool:
+    def matches_remote_state(self, state: NodeState) -> bool:
         """Return whether `state`, which comes from a peer's push/pull, equals this record in incarnation,
         state, metadata, address and versions."""
         return (
@@ -63,7 +63,7 @@ class Node:
     def to_wire(self) -> NodeState:
         """Return this node's state for a push/pull. The result is cached until the state changes."""
         cached = self._wire_state
-        if cached is None or not self.has_state(cached):
+        if cached is None or not self.matches_remote_state(cached):
             cached = self._wire_state = NodeState(
                 self.name,
                 self.address_bytes,
@@ -93,7 +93,7 @@ class NodeTable:
         return len(self._order)
 
     @property
-    def live(self) -> int:
+    def live_count(self) -> int:
         """The number of alive or suspect nodes, including the local one."""
         return self._live
 
@@ -103,7 +103,7 @@ class NodeTable:
     def nodes(self) -> tuple[Node, ...]:
         return tuple(self._order)
 
-    def add_shared(self, shared: Mapping[str, Node]) -> None:
+    def add_shared_nodes(self, shared: Mapping[str, Node]) -> None:
         """Add live nodes whose records other tables use too. A node that is already in this table is kept."""
         own = self._by_name
         self._by_name = CopyOnWriteDict(shared)
@@ -134,7 +134,7 @@ class NodeTable:
         node.state, node.changed_ns = state, now_ns
         self._live += was_gone - node.is_gone
 
-    def next_to_probe(self, wanted: Callable[[Node], bool], now_ns: int) -> Node | None:
+    def pick_next_probe_target(self, wanted: Callable[[Node], bool], now_ns: int) -> Node | None:
         """Return the next node in probe order that satisfies `wanted`, or None if a whole round has none."""
         for _ in range(len(self._order) + 1):
             if self._next_probe >= len(self._order):

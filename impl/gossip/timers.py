@@ -43,7 +43,7 @@ class TimerHeap:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else NEVER_NS
 
-    def run(self, now_ns: int) -> None:
+    def run_due_timers(self, now_ns: int) -> None:
         """Run all due callbacks, including those that become due because a callback schedules them."""
         while self.deadline_ns <= now_ns:
             _, _, timer = heapq.heappop(self._heap)

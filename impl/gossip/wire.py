@@ -331,10 +331,10 @@ def decode_compressed(value: object, size_max: int) -> bytes:
     Raises `MalformedMessage` if the message is invalid or its content exceeds `size_max` bytes.
     """
     fields = FieldReader("compress", value)
-    algorithm = fields.integer("Algo", 0xFF)
+    algorithm = fields.read_integer("Algo", 0xFF)
     if algorithm != 0:
         raise MalformedMessage(f"compress: algorithm {algorithm} is not known, only LZW (0)")
-    return decompress(fields.octets("Buf", min(size_max, COMPRESSED_BYTES_MAX)), size_max)
+    return decompress(fields.read_bytes("Buf", min(size_max, COMPRESSED_BYTES_MAX)), size_max)
 
 
 def _split_compound(data: bytes) -> list[bytes]:
@@ -368,56 +368,60 @@ def _decode_message(data: bytes) -> PacketMessage:
 def decode_ping(value: object) -> Ping:
     fields = FieldReader("ping", value)
     return Ping(
-        sequence=fields.integer("SeqNo", 0xFFFF_FFFF),
-        node=fields.text("Node"),
-        source_address=fields.address("SourceAddr", optional=True),
-        source_port=fields.integer("SourcePort", 0xFFFF),
-        source_node=fields.text("SourceNode"),
+        sequence=fields.read_integer("SeqNo", 0xFFFF_FFFF),
+        node=fields.read_text("Node"),
+        source_address=fields.read_address("SourceAddr", optional=True),
+        source_port=fields.read_integer("SourcePort", 0xFFFF),
+        source_node=fields.read_text("SourceNode"),
     )
 
 
 def _decode_indirect_ping(value: object) -> IndirectPing:
     fields = FieldReader("indirect ping", value)
     return IndirectPing(
-        sequence=fields.integer("SeqNo", 0xFFFF_FFFF),
-        target=fields.address("Target"),
-        port=fields.integer("Port", 0xFFFF),
-        node=fields.text("Node"),
-        nack=fields.boolean("Nack"),
-        source_address=fields.address("SourceAddr", optional=True),
-        source_port=fields.integer("SourcePort", 0xFFFF),
-        source_node=fields.text("SourceNode"),
+        sequence=fields.read_integer("SeqNo", 0xFFFF_FFFF),
+        target=fields.read_address("Target"),
+        port=fields.read_integer("Port", 0xFFFF),
+        node=fields.read_text("Node"),
+        nack=fields.read_boolean("Nack"),
+        source_address=fields.read_address("SourceAddr", optional=True),
+        source_port=fields.read_integer("SourcePort", 0xFFFF),
+        source_node=fields.read_text("SourceNode"),
     )
 
 
 def decode_ack(value: object) -> Ack:
     fields = FieldReader("ack", value)
-    return Ack(fields.integer("SeqNo", 0xFFFF_FFFF), fields.octets("Payload", PACKET_BYTES_MAX))
+    return Ack(fields.read_integer("SeqNo", 0xFFFF_FFFF), fields.read_bytes("Payload", PACKET_BYTES_MAX))
 
 
 def _decode_nack(value: object) -> Nack:
-    return Nack(FieldReader("nack", value).integer("SeqNo", 0xFFFF_FFFF))
+    return Nack(FieldReader("nack", value).read_integer("SeqNo", 0xFFFF_FFFF))
 
 
 def _decode_suspect(value: object) -> Suspect:
     fields = FieldReader("suspect", value)
-    return Suspect(fields.integer("Incarnation", 0xFFFF_FFFF), fields.name("Node"), fields.text("From"))
+    return Suspect(
+        fields.read_integer("Incarnation", 0xFFFF_FFFF), fields.read_name("Node"), fields.read_text("From")
+    )
 
 
 def _decode_dead(value: object) -> Dead:
     fields = FieldReader("dead", value)
-    return Dead(fields.integer("Incarnation", 0xFFFF_FFFF), fields.name("Node"), fields.text("From"))
+    return Dead(
+        fields.read_integer("Incarnation", 0xFFFF_FFFF), fields.read_name("Node"), fields.read_text("From")
+    )
 
 
 def _decode_alive(value: object) -> Alive:
     fields = FieldReader("alive", value)
     return Alive(
-        incarnation=fields.integer("Incarnation", 0xFFFF_FFFF),
-        node=fields.name("Node"),
-        address=fields.address("Addr"),
-        port=fields.integer("Port", 0xFFFF),
-        meta=fields.octets("Meta", META_BYTES_MAX),
-        versions=fields.versions(),
+        incarnation=fields.read_integer("Incarnation", 0xFFFF_FFFF),
+        node=fields.read_name("Node"),
+        address=fields.read_address("Addr"),
+        port=fields.read_integer("Port", 0xFFFF),
+        meta=fields.read_bytes("Meta", META_BYTES_MAX),
+        versions=fields.read_versions(),
     )
 
 
@@ -432,13 +436,13 @@ def decode_node_state(data: bytes) -> NodeState:
 def _decode_node_state_uncached(data: bytes) -> NodeState:
     fields = FieldReader("push/pull node", unpack(data))
     return NodeState(
-        name=fields.name("Name"),
-        address=fields.address("Addr"),
-        port=fields.integer("Port", 0xFFFF),
-        meta=fields.octets("Meta", META_BYTES_MAX),
-        incarnation=fields.integer("Incarnation", 0xFFFF_FFFF),
-        state=State(fields.integer("State", max(State))),
-        versions=fields.versions(),
+        name=fields.read_name("Name"),
+        address=fields.read_address("Addr"),
+        port=fields.read_integer("Port", 0xFFFF),
+        meta=fields.read_bytes("Meta", META_BYTES_MAX),
+        incarnation=fields.read_integer("Incarnation", 0xFFFF_FFFF),
+        state=State(fields.read_integer("State", max(State))),
+        versions=fields.read_versions(),
     )
 
 
@@ -446,7 +450,7 @@ _decode_node_state_cached = lru_cache(NODE_CACHE_SIZE)(_decode_node_state_uncach
 
 
 def decode_error(value: object) -> ErrorReply:
-    return ErrorReply(FieldReader("error", value).text("Error"))
+    return ErrorReply(FieldReader("error", value).read_text("Error"))
 
 
 _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
@@ -472,13 +476,13 @@ class FieldReader:
         self._message = message
         self._values = value
 
-    def raw(self, field: str) -> object:
+    def read_raw(self, field: str) -> object:
         """Return the field's value without validation, or None if it is missing."""
         return self._values.get(field.encode())
 
-    def integer(self, field: str, largest: int) -> int:
+    def read_integer(self, field: str, largest: int) -> int:
         """Return an integer field between 0 and `largest`, or 0 if it is missing."""
-        value = self.raw(field)
+        value = self.read_raw(field)
         if value is None:
             return 0
         if not isinstance(value, int) or isinstance(value, bool):
@@ -487,16 +491,16 @@ class FieldReader:
             raise self.make_error(field, f"is {value}, not within 0 to {largest}")
         return value
 
-    def boolean(self, field: str) -> bool:
+    def read_boolean(self, field: str) -> bool:
         """Return a boolean field, or False if it is missing."""
-        value = self.raw(field)
+        value = self.read_raw(field)
         if value is not None and not isinstance(value, bool):
             raise self.make_error(field, f"is {_get_type_name(value)}, not a boolean")
         return bool(value)
 
-    def octets(self, field: str, size_max: int) -> bytes:
+    def read_bytes(self, field: str, size_max: int) -> bytes:
         """Return a bytes field of at most `size_max` bytes, or b"" if it is missing."""
-        value = self.raw(field)
+        value = self.read_raw(field)
         if value is None:
             return b""
         if not isinstance(value, bytes):
@@ -505,35 +509,35 @@ class FieldReader:
             raise self.make_error(field, f"is {len(value)} bytes long, over {size_max}")
         return value
 
-    def text(self, field: str) -> str:
+    def read_text(self, field: str) -> str:
         """Return a UTF-8 field, or "" if it is missing."""
         try:
-            return self.octets(field, PACKET_BYTES_MAX).decode()
+            return self.read_bytes(field, PACKET_BYTES_MAX).decode()
         except UnicodeDecodeError:
             raise self.make_error(field, "is not UTF-8") from None
 
-    def name(self, field: str) -> str:
-        name = self.text(field)
+    def read_name(self, field: str) -> str:
+        name = self.read_text(field)
         if not name:
             raise self.make_error(field, "is empty")
         return name
 
-    def address(self, field: str, optional: bool = False) -> bytes:
+    def read_address(self, field: str, optional: bool = False) -> bytes:
         """Return an IP address field unchanged, in Go's 4-byte or 16-byte form."""
-        value = self.octets(field, 16)
+        value = self.read_bytes(field, 16)
         if not value and optional:
             return value
         if len(value) in (4, 16):
             return value
         raise self.make_error(field, f"is not an IP address: {value.hex()}")
 
-    def versions(self) -> Versions:
+    def read_versions(self) -> Versions:
         """Return the sender's lowest, highest and current version of memberlist's protocol and then of
         Serf's, or six zeros if the field is missing.
 
         go-msgpack encodes them as a string, and newer codecs as an array.
         """
-        value = self.raw("Vsn")
+        value = self.read_raw("Vsn")
         if value is None or value == b"":
             return (0, 0, 0, 0, 0, 0)
         numbers = list(value) if isinstance(value, bytes | list) else []
@@ -567,6 +571,6 @@ def unpack_address(raw: bytes, port: int) -> Address:
     return ".".join(map(str, raw[-4:])), port
 
 
-def compound_size(parts: Iterable[bytes]) -> int:
+def compute_compound_size(parts: Iterable[bytes]) -> int:
     """Return how many bytes the parts take in a compound message."""
     return sum(COMPOUND_OVERHEAD + len(part) for part in parts)

@@ -16,7 +16,7 @@ class SnapshotAssembly:
         self._identity = (0, 0)
         self._data = bytearray()
 
-    def add(self, message: InstallSnapshot) -> int | None:
+    def add_chunk(self, message: InstallSnapshot) -> int | None:
         """Store the snapshot chunk in `message` if it is the next chunk, and return the byte offset that the
         leader must send next.
 
@@ -33,7 +33,7 @@ class SnapshotAssembly:
             self._data += message.data
         return len(self._data)
 
-    def finish(self) -> bytes:
+    def take_complete_snapshot(self) -> bytes:
         """Return the complete snapshot and clear the buffer. Call this after adding the last chunk."""
         data = bytes(self._data)
         self._data.clear()

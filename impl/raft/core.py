@@ -98,7 +98,7 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
         elif not self._is_voter:
             return
         elif now_ns >= self._election_deadline_ns:
-            if self._is_timeout_extended or not self._measure_pause_ns(self._election_deadline_ns):
+            if self._is_timeout_extended or not self._measure_own_pause_ns(self._election_deadline_ns):
                 self._become_pre_candidate()
             else:
                 self._is_timeout_extended = True
@@ -151,7 +151,7 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
     def on_applied(self, index: int) -> None:
         """Record that the state machine has applied every entry up to `index`."""
         if index > self._applying_index:
-            raise self._make_violation(
+            raise self._make_invariant_violation(
                 f"entry {index} was applied, but given only up to {self._applying_index}"
             )
         self.applied_index = max(self.applied_index, index)
@@ -189,7 +189,7 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
         if has_hard_state:
             effects.hard_state = HardState(self.term, self.vote)
         if has_log:
-            effects.entries = log.take_unpersisted(effects.batch)
+            effects.entries = log.take_unpersisted_entries(effects.batch)
             self._snapshot_received = None
         if self._applying_index < self.commit_index:
             effects.apply = log.slice(self._applying_index + 1, self.commit_index)

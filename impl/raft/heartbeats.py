@@ -26,25 +26,25 @@ class HeartbeatMixin(ReplicationMixin):
         quorum has responded recently. Send the commit index to the followers when that is due.
         """
         if self._now_ns >= self._transfer_deadline_ns:
-            self._end_transfer()
+            self._end_leadership_transfer()
         if self._now_ns >= self._heartbeat_ns:
-            self._discount_pause(self._measure_pause_ns(self._heartbeat_ns))
+            self._shift_contact_times_after_pause(self._measure_own_pause_ns(self._heartbeat_ns))
             if not self._has_quorum_contact():
                 self._become_follower(self.term)
                 return
             for progress in self._progress.values():
-                self._retry_silent_follower(progress)
+                self._retry_follower_if_silent(progress)
             self._heartbeat_ns = self._now_ns + self._config.heartbeat_interval_ns
             self._start_heartbeat_round()
         if self._now_ns >= self._commit_broadcast_ns:
-            self._broadcast_commit()
+            self._broadcast_commit_index()
 
     def _start_heartbeat_round(self) -> None:
         """Send a heartbeat to every follower. When a quorum has responded, the linearizable reads that were
         waiting at this call are confirmed."""
         self._round += 1
         if self.has_committed_in_own_term:
-            self._reads.start(self._round, self.commit_index)
+            self._reads.assign_to_round(self._round, self.commit_index)
         for progress in self._progress.values():
             self._send_entries(progress, ())
         self._confirm_reads()
@@ -53,11 +53,11 @@ class HeartbeatMixin(ReplicationMixin):
         """Return whether a quorum has answered within the leader lease timeout (check-quorum)."""
         contacts = [progress.contact_ns for progress in self._voting_progress]
         return (
-            self._compute_quorum_value(self._now_ns, contacts)
+            self._find_value_reached_by_quorum(self._now_ns, contacts)
             >= self._now_ns - self._config.leader_lease_timeout_ns
         )
 
-    def _retry_silent_follower(self, progress: Progress) -> None:
+    def _retry_follower_if_silent(self, progress: Progress) -> None:
         """Recover from lost messages to a follower.
 
         If the follower has not responded within the heartbeat timeout, go back to probing its log at the
@@ -72,7 +72,7 @@ class HeartbeatMixin(ReplicationMixin):
         ):
             self._send_snapshot_chunk(progress)
 
-    def _measure_pause_ns(self, deadline_ns: int) -> int:
+    def _measure_own_pause_ns(self, deadline_ns: int) -> int:
         """Return how long this process appears to have been paused: the time by which the current tick missed
         `deadline_ns`.
 
@@ -81,7 +81,7 @@ class HeartbeatMixin(ReplicationMixin):
         late_ns = self._now_ns - deadline_ns
         return late_ns if late_ns >= self._config.heartbeat_interval_ns else 0
 
-    def _discount_pause(self, pause_ns: int) -> None:
+    def _shift_contact_times_after_pause(self, pause_ns: int) -> None:
         """Move the time of each follower's last contact forward by `pause_ns`, the time for which this
         leader's process was paused, so that the pause does not make the leader step down.
 
@@ -92,7 +92,7 @@ class HeartbeatMixin(ReplicationMixin):
         sent = [progress.lease_ns for progress in self._voting_progress]
         if (
             pause_ns
-            and self._compute_quorum_value(self._now_ns, sent)
+            and self._find_value_reached_by_quorum(self._now_ns, sent)
             > self._now_ns - self._config.heartbeat_timeout_ns
         ):
             for progress in self._progress.values():

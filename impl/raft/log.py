@@ -81,7 +81,7 @@ class Log:
             )
         return tuple(self._entries[first - self.base_index - 1 : last - self.base_index])
 
-    def next_batch(self, first: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
+    def slice_within_limits(self, first: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
         """Return the entries for one AppendEntries message, starting at index `first`.
 
         There are at most `entries_max` entries with at most `bytes_max` of data, except that the first entry
@@ -175,7 +175,7 @@ class Log:
         position = min(index, self.last_index) - self.base_index
         return self.base_index + bisect_right(self._entries, term, 0, position, key=_get_entry_term)
 
-    def take_unpersisted(self, batch: int) -> tuple[Entry, ...]:
+    def take_unpersisted_entries(self, batch: int) -> tuple[Entry, ...]:
         """Return the entries not yet passed to storage, and record that the `Effects` numbered `batch`
         will write them."""
         entries = self.slice(self.persisted_index + 1, self.last_index)

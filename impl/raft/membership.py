@@ -77,15 +77,15 @@ _ERAS_PER_RECOVERY = 2**12
 """The number of eras per recovery count. A hash of the recovered configuration selects one of them."""
 
 
-def compute_first_term_of_era(of: Configuration, after: int) -> int:
+def compute_first_term_of_era(configuration: Configuration, latest_term: int) -> int:
     """Return the term in which a server restarts after a manual recovery to `configuration`.
 
     Each recovery starts a new range of terms, called an era. `latest_term` is the server's term before the
     recovery. Servers get the same era only if they have the same configuration and have been through the same
     number of recoveries.
     """
-    configuration_hash = zlib.crc32(encode_configuration(of)) % _ERAS_PER_RECOVERY
-    return ((count_recoveries(after) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
+    configuration_hash = zlib.crc32(encode_configuration(configuration)) % _ERAS_PER_RECOVERY
+    return ((count_recoveries(latest_term) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
 
 
 def count_recoveries(term: int) -> int:
@@ -148,7 +148,7 @@ class ConfigurationHistory:
             self.append(entry)
 
     @property
-    def is_forced(self) -> bool:
+    def is_from_recovery(self) -> bool:
         """Whether the current configuration comes from a manual recovery and is not in the log yet."""
         return self._forced_term > 0 and self._history[-1] is self._start
 
@@ -162,7 +162,7 @@ class ConfigurationHistory:
         """The log index at which the current configuration starts."""
         return self._history[-1][0]
 
-    def at(self, index: int) -> Configuration:
+    def configuration_at(self, index: int) -> Configuration:
         """Return the configuration in force once the log has the entry at `index`. The history must not
         have been compacted past `index`."""
         return next(configuration for first, configuration in reversed(self._history) if first <= index)

@@ -46,7 +46,7 @@ class Progress:
     contact_ns: int
     """When the follower's last response arrived; before the first, when the leader began to track it.
 
-    `Raft._discount_pause` moves it forward after the leader was paused.
+    `Raft._shift_contact_times_after_pause` moves it forward after the leader was paused.
     """
     has_answered: bool = False
     state: ProgressState = PROBE

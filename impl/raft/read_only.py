@@ -36,12 +36,14 @@ class ReadOnlyQueryMixin(RaftState):
         """Report a pending read in the next `Effects.reads` if a quorum has answered a heartbeat sent
         after the read was requested. Those answers confirm that this server was still the leader."""
         if self._reads.in_flight:
-            self._reads_confirmed += self._reads.confirm(self._find_confirmed_round())
+            self._reads_confirmed += self._reads.take_confirmed_reads(self._find_confirmed_round())
 
     def _find_confirmed_round(self) -> int:
         """Return the number of the latest heartbeat round that a quorum has answered, which proves that this
         server was still the leader when that round began."""
-        return self._compute_quorum_value(self._round, [progress.round for progress in self._voting_progress])
+        return self._find_value_reached_by_quorum(
+            self._round, [progress.round for progress in self._voting_progress]
+        )
 
     def is_lease_valid(self, now_ns: int) -> bool:
         """Return whether a read may be served from the applied state without a round trip (thesis 6.4.1).
@@ -63,4 +65,6 @@ class ReadOnlyQueryMixin(RaftState):
         if self.applied_index < self._own_term_index:
             return False
         sent = [progress.lease_ns for progress in self._voting_progress]
-        return self._compute_quorum_value(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns
+        return (
+            self._find_value_reached_by_quorum(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns
+        )

@@ -20,14 +20,14 @@ class ReadQueue:
         self.in_flight: deque[tuple[int, int, list[int]]] = deque()
         """(round, read index, request ids) for each unconfirmed round, oldest first."""
 
-    def start(self, heartbeat_round: int, index: int) -> None:
+    def assign_to_round(self, heartbeat_round: int, index: int) -> None:
         """Assign the waiting reads to the heartbeat round that starts now, with `index` as their read
         index."""
         if self.waiting:
             self.in_flight.append((heartbeat_round, index, self.waiting))
             self.waiting = []
 
-    def confirm(self, heartbeat_round: int) -> list[tuple[int, int]]:
+    def take_confirmed_reads(self, heartbeat_round: int) -> list[tuple[int, int]]:
         """Remove the reads that waited for `heartbeat_round` or an earlier round, which a quorum has now
         answered. Return their (request id, read index) pairs."""
         confirmed = []
@@ -36,7 +36,7 @@ class ReadQueue:
             confirmed += [(request, index) for request in requests]
         return confirmed
 
-    def fail(self) -> list[int]:
+    def take_unconfirmed_reads(self) -> list[int]:
         """Remove all unconfirmed reads and return their request ids. Call this when leadership is lost."""
         failed = [request for _, _, requests in self.in_flight for request in requests] + self.waiting
         self.in_flight.clear()

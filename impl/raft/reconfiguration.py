@@ -50,7 +50,7 @@ class ReconfigurationMixin(ReplicationMixin):
     @property
     def is_configuration_forced(self) -> bool:
         """Whether the current configuration comes from an operator's recovery and is not in the log yet."""
-        return self._configurations.is_forced
+        return self._configurations.is_from_recovery
 
     def propose_current_configuration(self, now_ns: int) -> int:
         """Append the current configuration so that it is replicated, and return its index.

@@ -46,7 +46,9 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         """Send batches of entries to a follower, up to the limit of messages in flight."""
         log, config = self._log, self._config
         while progress.next_index <= log.last_index and len(progress.in_flight) < config.append_in_flight_max:
-            entries = log.next_batch(progress.next_index, config.append_entries_max, config.append_bytes_max)
+            entries = log.slice_within_limits(
+                progress.next_index, config.append_entries_max, config.append_bytes_max
+            )
             self._send_entries(progress, entries)
             progress.record_sent(entries[-1].index)
 
@@ -99,7 +101,9 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
                 # The follower was part of a recovery, but started after the others had elected a leader
                 # without its entries.
                 raise EraMismatch(f"{progress.id} has entry {index}, and {self.id} leads without it")
-            raise self._make_violation(f"{progress.id} acknowledged entry {index}, which was never sent")
+            raise self._make_invariant_violation(
+                f"{progress.id} acknowledged entry {index}, which was never sent"
+            )
         if index > progress.match_index:
             progress.record_ack(index)
         state = progress.state
@@ -143,7 +147,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             self._acknowledge_append(message, self.commit_index)
         elif not self._has_previous_entry(message):
             if message.previous_index <= self.commit_index:
-                raise self._make_violation(
+                raise self._make_invariant_violation(
                     f"the leader {message.source} has term {message.previous_term} at the committed entry "
                     f"{message.previous_index} of term {log.term_at(message.previous_index)}"
                 )
@@ -186,7 +190,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
     def _truncate_log(self, first: int) -> None:
         """Drop the entries from index `first` on, which conflict with the leader's."""
         if first <= self.commit_index:
-            raise self._make_violation(
+            raise self._make_invariant_violation(
                 f"the committed entry {first} of term {self._log.term_at(first)} is replaced"
             )
         self._log.truncate(first)
@@ -240,7 +244,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
 
         The leader steps down once its own removal or demotion is committed.
         """
-        index = self._compute_quorum_value(
+        index = self._find_value_reached_by_quorum(
             self._get_own_match_index(), [progress.match_index for progress in self._voting_progress]
         )
         if index > self.commit_index and self._can_commit(index):
@@ -260,7 +264,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         never committed by counting their replicas."""
         return self._log.term_at(index) == self.term
 
-    def _broadcast_commit(self) -> None:
+    def _broadcast_commit_index(self) -> None:
         """Send an empty AppendEntries to each follower that has not been sent the current commit index
         yet."""
         self._commit_broadcast_ns = NEVER_NS

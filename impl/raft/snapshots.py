@@ -27,11 +27,11 @@ class SnapshotMixin(TermMixin):
         if snapshot.index <= self.snapshot_index():
             return
         if snapshot.index > self.applied_index:
-            raise self._make_violation(
+            raise self._make_invariant_violation(
                 f"a snapshot at {snapshot.index}, applied only up to {self.applied_index}"
             )
         if snapshot.term != self._log.term_at(snapshot.index):
-            raise self._make_violation(
+            raise self._make_invariant_violation(
                 f"a snapshot at {snapshot.index} of term {snapshot.term}, but the entry there has term "
                 f"{self._log.term_at(snapshot.index)}"
             )
@@ -48,14 +48,18 @@ class SnapshotMixin(TermMixin):
         """Return the term of the entry at `index`, to label a snapshot taken there."""
         term = self._log.term_at(index)
         if term is None:
-            raise self._make_violation(f"the term of entry {index} is wanted, which is not in the log")
+            raise self._make_invariant_violation(
+                f"the term of entry {index} is wanted, which is not in the log"
+            )
         return term
 
     def configuration_at(self, index: int) -> Configuration:
         """Return the configuration in force at `index`, to label a snapshot taken there."""
         if not self.snapshot_index() <= index <= self._log.last_index:
-            raise self._make_violation(f"the configuration at {index} is wanted, which is not in the log")
-        return self._configurations.at(index)
+            raise self._make_invariant_violation(
+                f"the configuration at {index} is wanted, which is not in the log"
+            )
+        return self._configurations.configuration_at(index)
 
     def snapshot_index(self) -> int:
         """Return the last index that the newest snapshot covers, or 0 if there is no snapshot."""
@@ -67,7 +71,7 @@ class SnapshotMixin(TermMixin):
         """Start sending the snapshot to a follower that needs entries which were compacted. Does nothing if
         the follower has not responded recently."""
         if self._snapshot is None:
-            raise self._make_violation(
+            raise self._make_invariant_violation(
                 f"the log is compacted to {self._log.base_index}, but there is no snapshot"
             )
         if self._is_follower_responsive(progress):
@@ -120,7 +124,7 @@ class SnapshotMixin(TermMixin):
             if self._has_snapshot_last_entry(message):
                 self._advance_commit_index(message.index)
             else:
-                offset = self._assembly.add(message)
+                offset = self._assembly.add_chunk(message)
                 if offset is None:
                     return
                 if not message.done or offset != message.offset + len(message.data):
@@ -128,7 +132,7 @@ class SnapshotMixin(TermMixin):
                         SnapshotReply(self.id, message.source, self.term, message.index, offset)
                     )
                     return
-                self._install_snapshot(message, self._assembly.finish())
+                self._install_snapshot(message, self._assembly.take_complete_snapshot())
         self._send_when_synced(AppendReply(self.id, message.source, self.term, False, self.commit_index))
 
     def _has_snapshot_last_entry(self, message: InstallSnapshot) -> bool:

@@ -116,7 +116,9 @@ class RaftState:
         self._is_voter = False
         self._use_latest_configuration()
         if self.term < self._log.last_term:
-            raise self._make_violation(f"the log ends with an entry of the later term {self._log.last_term}")
+            raise self._make_invariant_violation(
+                f"the log ends with an entry of the later term {self._log.last_term}"
+            )
 
     # ---- Views
 
@@ -160,7 +162,7 @@ class RaftState:
 
     # ---- Quorums
 
-    def _compute_quorum_value(self, own: int, others: list[int]) -> int:
+    def _find_value_reached_by_quorum(self, own: int, others: list[int]) -> int:
         """Return the greatest value, such as a match index or a time, that a quorum of voters has reached.
 
         `own` is this server's value, which counts only if this server is a voter. `others` has one value per
@@ -177,7 +179,7 @@ class RaftState:
 
     def _advance_commit_index(self, index: int) -> None:
         if index > self._log.last_index:
-            raise self._make_violation(f"entry {index} is committed but not in the log")
+            raise self._make_invariant_violation(f"entry {index} is committed but not in the log")
         self.commit_index = max(self.commit_index, index)
 
     def _use_latest_configuration(self) -> None:
@@ -219,7 +221,7 @@ class RaftState:
 
     # ---- Errors
 
-    def _make_violation(self, what: str) -> InvariantViolation:
+    def _make_invariant_violation(self, what: str) -> InvariantViolation:
         """Return an InvariantViolation that describes `what` and this server's state."""
         return InvariantViolation(
             f"{what} [server {self.id}, {self.role.value}, term {self.term}, vote {self.vote}, leader "

@@ -80,19 +80,19 @@ class TermMixin(RaftState):
             self.leader = None
             self._progress = {}
             self._voting_progress = []
-            self._reads_failed += self._reads.fail()
+            self._reads_failed += self._reads.take_unconfirmed_reads()
             self._own_term_index = self._heartbeat_ns = self._commit_broadcast_ns = NEVER_NS
-            self._end_transfer()
+            self._end_leadership_transfer()
             self._restart_election_timer(self._config.heartbeat_timeout_ns)
 
-    def _end_transfer(self) -> None:
+    def _end_leadership_transfer(self) -> None:
         self.transfer_target = None
         self._transfer_deadline_ns = NEVER_NS
 
     def _record_leader_contact(self, source: ServerId) -> None:
         """Record a message from the leader of the current term, and restart the election timer."""
         if self.role is LEADER or (self.leader is not None and self.leader != source):
-            raise self._make_violation(f"two leaders in one term: {self.leader} and {source}")
+            raise self._make_invariant_violation(f"two leaders in one term: {self.leader} and {source}")
         if self.role is not FOLLOWER:
             self._become_follower(self.term)
         self.leader = source

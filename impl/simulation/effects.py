@@ -58,7 +58,7 @@ class EffectReporter:
 
         return make_observed_agent
 
-    def wrap_state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
+    def wrap_state_machine(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
         """Return a subclass of `state` that reports each log entry that changes a key."""
         ledger = self._ledger
 
@@ -76,13 +76,13 @@ class EffectReporter:
     def _wrap_leadership(self, node: str) -> type[Leadership]:
         ledger, numbers = self._ledger, self._numbers
 
-        def on_renewal(id_: str) -> None:
+        def on_session_renewed(id_: str) -> None:
             ledger.note_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
 
         class ObservedLeadership(Leadership):
             def __init__(self, driver: Driver, *others: Any) -> None:
                 super().__init__(driver, *others)
-                driver.observers.renewal.append(on_renewal)
+                driver.observers.renewal.append(on_session_renewed)
 
             async def apply(self, command: Command[Any]) -> Any:
                 # The entry that expires a session equals the one with which a client destroys it.
@@ -94,7 +94,7 @@ class EffectReporter:
     def _observe_requests(self, agent: Agent) -> None:
         request = agent.request
 
-        async def record_and_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
+        async def record_and_send_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
             if isinstance(asked, FireEvent):
                 self._ledger.note_request(asked.event)
             elif isinstance(asked, sessions.Renew):
@@ -104,31 +104,31 @@ class EffectReporter:
                 self._ledger.note_request(encode_command(asked))
             return await request(asked, options)
 
-        agent.request = record_and_request  # type: ignore[method-assign,assignment]
+        agent.request = record_and_send_request  # type: ignore[method-assign,assignment]
 
     def _observe_events(self, agent: Agent, node: str) -> None:
         receive = agent.events.receive
 
-        def record_and_receive(received: gossip.UserEvent) -> None:
+        def record_and_receive_event(received: gossip.UserEvent) -> None:
             self._ledger.note_effect(received.payload, "delivery", f"{node} delivered the event")
             receive(received)
 
-        agent.events.receive = record_and_receive  # type: ignore[method-assign]
+        agent.events.receive = record_and_receive_event  # type: ignore[method-assign]
 
     def _observe_services(self, agent: Agent, node: str) -> None:
         local, ledger = agent.local, self._ledger
         register, deregister = local.register, local.deregister
 
-        async def record_and_register(service: catalog.Service, *others: Any, **options: Any) -> None:
+        async def record_and_register_service(service: catalog.Service, *others: Any, **options: Any) -> None:
             ledger.note_request(change := next(self._numbers))
             await register(service, *others, **options)
             ledger.note_effect(change, change, f"{node} registered {service.id}")
 
-        async def record_and_deregister(id_: str) -> bool:
+        async def record_and_deregister_service(id_: str) -> bool:
             ledger.note_request(change := next(self._numbers))
             if existed := await deregister(id_):
                 ledger.note_effect(change, change, f"{node} deregistered {id_}")
             return existed
 
-        local.register = record_and_register  # type: ignore[method-assign]
-        local.deregister = record_and_deregister  # type: ignore[method-assign]
+        local.register = record_and_register_service  # type: ignore[method-assign]
+        local.deregister = record_and_deregister_service  # type: ignore[method-assign]

@@ -61,7 +61,7 @@ class StepRecorder:
         )
         """For each (source, target), the messages in flight and their steps."""
 
-    def export(self) -> Sequence[Step]:
+    def export_steps(self) -> Sequence[Step]:
         """Return the steps in time order, with ids and addresses replaced by node names."""
         node_keys = ("to", "vote", "leader", "member")
         steps = [
@@ -92,7 +92,7 @@ class StepRecorder:
     def register_server(self, core: Raft, node: str) -> None:
         self._nodes[core.id] = node
 
-    def record_state(self, core: Raft, node: str) -> None:
+    def record_raft_state(self, core: Raft, node: str) -> None:
         """Record a server's current role, term, vote and log."""
         log = core.log
         first = max(log.base_index, log.last_index - ENTRIES_SHOWN) + 1
@@ -107,7 +107,7 @@ class StepRecorder:
             commit=core.commit_index,
         )
 
-    def record_sent(self, message: Message, node: str) -> None:
+    def record_sent_message(self, message: Message, node: str) -> None:
         description = self._describe_raft_message(message)
         if description:
             about, says = description
@@ -159,10 +159,10 @@ class StepRecorder:
             case _:
                 assert_never(message)
 
-    def record_received(self, message: Message) -> None:
-        self._mark_arrived((message.source, message.target), message)
+    def record_received_message(self, message: Message) -> None:
+        self._mark_message_arrived((message.source, message.target), message)
 
-    def _mark_arrived(self, link: tuple[Any, Any], message: Any) -> None:
+    def _mark_message_arrived(self, link: tuple[Any, Any], message: Any) -> None:
         in_flight = self._in_flight[link]
         for place, (sent, step) in enumerate(in_flight):
             if sent == message:
@@ -184,7 +184,7 @@ class StepRecorder:
     def register_member(self, core: Gossip, node: str) -> None:
         self._nodes[core.name] = self._nodes[core._me.address] = node
 
-    def record_effects(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
+    def record_gossip_effects(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, MemberChanged) and effect.member.name != core.name:
                 self._add_step(node, member=effect.member.name, believes=effect.change)
@@ -221,8 +221,8 @@ class StepRecorder:
             case _:
                 assert_never(message)
 
-    def record_datagram(self, core: Gossip, data: bytes, source: Address) -> None:
-        self._mark_arrived((source, core._me.address), data)
+    def record_received_datagram(self, core: Gossip, data: bytes, source: Address) -> None:
+        self._mark_message_arrived((source, core._me.address), data)
 
 
 def _describe_entries(entries: Sequence[Entry]) -> str:
@@ -242,7 +242,7 @@ class _TracedRaft(WatchedRaft):
         self._steps.register_server(self, self._node)
 
     def receive(self, message: Message, now_ns: int) -> None:
-        self._steps.record_received(message)
+        self._steps.record_received_message(message)
         super().receive(message, now_ns)
 
     def take_effects(self) -> Effects:
@@ -251,10 +251,12 @@ class _TracedRaft(WatchedRaft):
         finally:  # Also record a state that violates an invariant.
             self._record_state_if_changed()
 
-    def _report_sent(self, message: Message) -> None:
+    def _report_sent_message(self, message: Message) -> None:
         self._record_state_if_changed()
-        self._steps.record_sent(message, self._node)  # Record first: this message may violate an invariant.
-        super()._report_sent(message)
+        self._steps.record_sent_message(
+            message, self._node
+        )  # Record first: this message may violate an invariant.
+        super()._report_sent_message(message)
 
     def _record_state_if_changed(self) -> None:
         """Record the server's state if it has changed. Call this before recording the messages that result
@@ -263,7 +265,7 @@ class _TracedRaft(WatchedRaft):
         shown = self.role, self.term, self.vote, self.leader, self.commit_index, log.last_index, log.rewrites
         if shown != self._shown:
             self._shown = shown
-            self._steps.record_state(self, self._node)
+            self._steps.record_raft_state(self, self._node)
 
 
 class _TracedGossip(WatchedGossip):
@@ -278,11 +280,11 @@ class _TracedGossip(WatchedGossip):
 
     def on_datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         if self.name == self._traced_name:
-            self._steps.record_datagram(self, data, source)
+            self._steps.record_received_datagram(self, data, source)
         super().on_datagram(data, source, now_ns)
 
     def take_effects(self) -> list[Effect]:
         effects = super().take_effects()
         if self.name == self._traced_name:
-            self._steps.record_effects(self, self._node, effects)
+            self._steps.record_gossip_effects(self, self._node, effects)
         return effects

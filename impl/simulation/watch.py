@@ -67,7 +67,7 @@ class Watch:
     def get_trace(self) -> Sequence[Mapping[str, Any]]:
         """Return the recorded protocol trace (see `steps`), which is empty unless `start_trace` was
         called."""
-        return () if self._steps is None else self._steps.export()
+        return () if self._steps is None else self._steps.export_steps()
 
     def report_to(self, ledger: Ledger) -> None:
         """From now on, report the agents' requests and the changes that they cause to `ledger`."""
@@ -97,12 +97,12 @@ class Watch:
             raft = self._steps.instrument_raft(raft, node)
             gossip = self._steps.instrument_gossip(gossip, node, program.config.node_name)
         if self._effects is not None:
-            state = self._effects.wrap_state(state, datacenter, node)
+            state = self._effects.wrap_state_machine(state, datacenter, node)
         program.make = partial(
             make,
             raft=raft,
             gossip=gossip,
-            state=partial(_instrument_state(state), self._check_digest, datacenter, node),
+            state=partial(_instrument_state_machine(state), self._check_digest, datacenter, node),
         )
         self._programs[node] = program
 
@@ -145,10 +145,10 @@ class Watch:
 
     def _check_digest(self, datacenter: str, node: str, machine: StateMachine) -> None:
         """Check a state machine's digest against those of other servers at the same index."""
-        self._raft[datacenter].check_state(node, machine.last_applied, machine.digest())
+        self._raft[datacenter].check_state_digest(node, machine.last_applied, machine.digest())
 
 
-def _instrument_state(state: type[StateMachine]) -> Any:
+def _instrument_state_machine(state: type[StateMachine]) -> Any:
     """Return a subclass of the state machine class `state` that passes itself to a callback after every
     `DIGEST_INTERVAL` entries, so that its digest can be compared with those of other servers."""
 
@@ -159,14 +159,14 @@ def _instrument_state(state: type[StateMachine]) -> Any:
 
         def apply(self, index: int, data: bytes) -> Any:
             result = super().apply(index, data)
-            self._report_if_due(index)
+            self._report_state_if_due(index)
             return result
 
         def advance(self, index: int) -> None:
             super().advance(index)
-            self._report_if_due(index)
+            self._report_state_if_due(index)
 
-        def _report_if_due(self, index: int) -> None:
+        def _report_state_if_due(self, index: int) -> None:
             if index % DIGEST_INTERVAL == 0:
                 self._report(self)
 

@@ -134,7 +134,7 @@ class Table(Generic[Row]):
         first = self._rows.bisect_left(keys[0])
         del self._rows.keys()[first : first + len(keys)]  # much faster than one by one, if they are many
         self.index = index
-        self.watches.touch_sorted(keys)
+        self.watches.touch_sorted_keys(keys)
         return len(keys)
 
     def _set_or_delete_row(self, key: str, row: Row | None) -> None:

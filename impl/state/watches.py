@@ -89,7 +89,7 @@ class Watches:
             for prefix in self._list_candidate_prefixes(key):
                 self._touched.update(self._on_prefix.get(prefix, {}))
 
-    def touch_sorted(self, keys: Sequence[str]) -> None:
+    def touch_sorted_keys(self, keys: Sequence[str]) -> None:
         """Record that all of `keys` have changed, as `touch` does for one key. The keys must be sorted.
 
         If there are more keys than watches, each watch is looked up in `keys` by binary search.

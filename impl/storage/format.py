@@ -131,7 +131,7 @@ def decode_segment_header(file: str, data: bytes, number: int) -> SegmentHeader:
     Any damage raises CorruptData. Segments are created atomically, so a power cut cannot explain a bad
     header.
     """
-    _check_header(file, data, SEGMENT_MAGIC, SEGMENT_HEADER_BYTES)
+    _check_file_header(file, data, SEGMENT_MAGIC, SEGMENT_HEADER_BYTES)
     header = SegmentHeader(*_SEGMENT_HEADER.unpack_from(data)[2:])
     if header.number != number:
         raise CorruptData(file, 0, f"holds segment {header.number} instead of {number}")
@@ -152,9 +152,9 @@ def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) 
     """
     batches: list[tuple[int, Batch]] = []
     offset = SEGMENT_HEADER_BYTES
-    due = header.first_batch
+    expected_batch = header.first_batch
     while offset < len(data):
-        length = _decode_batch_header(file, data, offset, header.number, due)
+        length = _decode_batch_header(file, data, offset, header.number, expected_batch)
         end = offset + BATCH_HEADER_BYTES + (length or 0) + len(BATCH_END)
         payload = data[offset + BATCH_HEADER_BYTES : end - len(BATCH_END)]
         if (
@@ -162,16 +162,20 @@ def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) 
             or data[end - 1 : end] != BATCH_END
             or not _is_payload_intact(data, offset, payload)
         ):
-            if newest and _is_torn(data, offset, None if length is None else end, header.number, due):
-                return Segment(batches, due, offset, TornTail(file, offset, len(data) - offset))
-            raise CorruptData(file, offset, f"batch {due} is damaged" + ("" if newest else " or cut short"))
+            if newest and _is_torn_tail(
+                data, offset, None if length is None else end, header.number, expected_batch
+            ):
+                return Segment(batches, expected_batch, offset, TornTail(file, offset, len(data) - offset))
+            raise CorruptData(
+                file, offset, f"batch {expected_batch} is damaged" + ("" if newest else " or cut short")
+            )
         try:
             batches.append((offset, msgspec.msgpack.decode(payload, type=Batch)))
         except msgspec.MsgspecError as error:
-            raise CorruptData(file, offset, f"batch {due} cannot be decoded: {error}") from None
+            raise CorruptData(file, offset, f"batch {expected_batch} cannot be decoded: {error}") from None
         offset = end
-        due += 1
-    return Segment(batches, due, offset, None)
+        expected_batch += 1
+    return Segment(batches, expected_batch, offset, None)
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
@@ -188,7 +192,7 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
 
     Any damage raises CorruptData. The file is replaced atomically, so a power cut cannot explain it.
     """
-    _check_header(file, content, SNAPSHOT_MAGIC, SNAPSHOT_HEADER_BYTES)
+    _check_file_header(file, content, SNAPSHOT_MAGIC, SNAPSHOT_HEADER_BYTES)
     _, _, description_length, data_length, checksum = _SNAPSHOT_HEADER.unpack_from(content)
     size = SNAPSHOT_HEADER_BYTES + description_length + data_length
     if len(content) != size:
@@ -236,14 +240,14 @@ def _append_checksum(header: bytes) -> bytes:
     return header + _CHECKSUM.pack(zlib.crc32(header))
 
 
-def _matches_checksum(data: bytes, offset: int, size: int) -> bool:
+def _is_header_intact(data: bytes, offset: int, size: int) -> bool:
     """Return whether the header at `offset` is intact. `size` includes its trailing checksum."""
     header = memoryview(data)[offset : offset + size - _CHECKSUM.size]
     checksum = data[offset + size - _CHECKSUM.size : offset + size]
     return checksum == _CHECKSUM.pack(zlib.crc32(header))
 
 
-def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
+def _check_file_header(file: str, data: bytes, magic: bytes, size: int) -> None:
     """Raise CorruptData if the file has the wrong magic, a newer version or a damaged header."""
     # The version comes first: a newer header may have another size and another checksum.
     if len(data) >= _VERSION.size and data.startswith(magic):
@@ -254,21 +258,25 @@ def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
         raise CorruptData(file, 0, f"is {len(data)} bytes long, shorter than its header of {size}")
     if not data.startswith(magic):
         raise CorruptData(file, 0, f"begins with {data[: len(magic)]!r} instead of {magic!r}")
-    if not _matches_checksum(data, 0, size):
+    if not _is_header_intact(data, 0, size):
         raise CorruptData(file, 0, "the header does not match its checksum")
 
 
-def _decode_batch_header(file: str, data: bytes, offset: int, segment: int, due: int) -> int | None:
+def _decode_batch_header(
+    file: str, data: bytes, offset: int, segment: int, expected_batch: int
+) -> int | None:
     """Return the payload length of the batch at `offset`, or None if its header is incomplete or damaged.
 
     Raises CorruptData if the header is intact, but is not that of batch `expected_batch` in `segment`.
     """
-    if not _matches_checksum(data, offset, BATCH_HEADER_BYTES):
+    if not _is_header_intact(data, offset, BATCH_HEADER_BYTES):
         return None
     magic, length, found_segment, found, _ = _BATCH_HEADER.unpack_from(data, offset)
-    if (magic, found_segment, found) != (BATCH_MAGIC, segment, due):
+    if (magic, found_segment, found) != (BATCH_MAGIC, segment, expected_batch):
         raise CorruptData(
-            file, offset, f"batch {found} of segment {found_segment} where {due} of {segment} is due"
+            file,
+            offset,
+            f"batch {found} of segment {found_segment} where {expected_batch} of {segment} is due",
         )
     return int(length)
 
@@ -278,7 +286,7 @@ def _is_payload_intact(data: bytes, offset: int, payload: bytes) -> bool:
     return zlib.crc32(payload) == int(checksum)
 
 
-def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) -> bool:
+def _is_torn_tail(data: bytes, offset: int, end: int | None, segment: int, expected_batch: int) -> bool:
     """Return whether the invalid batch at `offset` looks like a write that a power cut interrupted, rather
     than like damage.
 
@@ -289,7 +297,7 @@ def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) 
     if end is None:
         if len(data) - offset < BATCH_HEADER_BYTES:
             return True
-        if _has_later_batch(data, offset, segment, due):
+        if _has_later_batch(data, offset, segment, expected_batch):
             return False
         end = len(data)
     elif len(data) != end:
@@ -302,10 +310,10 @@ def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) 
     return False
 
 
-def _has_later_batch(data: bytes, offset: int, segment: int, due: int) -> bool:
+def _has_later_batch(data: bytes, offset: int, segment: int, expected_batch: int) -> bool:
     while (offset := data.find(BATCH_MAGIC, offset + 1)) >= 0:
-        if _matches_checksum(data, offset, BATCH_HEADER_BYTES):
+        if _is_header_intact(data, offset, BATCH_HEADER_BYTES):
             _, _, found_segment, found, _ = _BATCH_HEADER.unpack_from(data, offset)
-            if found_segment == segment and found > due:
+            if found_segment == segment and found > expected_batch:
                 return True
     return False

@@ -41,7 +41,7 @@ class SegmentInUse:
     last_index: int = 0
     """The highest index of any entry in the segment; 0 if there is none."""
 
-    def add(self, size: int, entries: Sequence[Entry]) -> None:
+    def record_batch(self, size: int, entries: Sequence[Entry]) -> None:
         self.size += size
         self.last_index = max(self.last_index, entries[-1].index if entries else 0)
 
@@ -96,14 +96,14 @@ class ReplayResult:
 
 
 @dataclass(slots=True)
-class _Log:
+class _ReplayedLog:
     """The term, vote and log entries that replaying the segments has produced so far."""
 
     hard_state: HardState = field(default_factory=HardState)
     restart: tuple[int, int] | None = None
     entries: list[Entry] = field(default_factory=list)
 
-    def replay(self, file: str, offset: int, batch: Batch) -> None:
+    def apply_batch(self, file: str, offset: int, batch: Batch) -> None:
         if batch.hard_state is not None:
             self.hard_state = batch.hard_state
         if batch.restart is not None:
@@ -140,7 +140,7 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
 
     newest_data = _read_file(disk, segment_file_name(numbers[-1]))
     oldest = decode_segment_header(segment_file_name(numbers[-1]), newest_data, numbers[-1]).oldest
-    log = _Log()
+    log = _ReplayedLog()
     segments: list[SegmentInUse] = []
     next_batch: int | None = None
     cut: TornTail | None = None
@@ -156,8 +156,8 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
         batches, next_batch, size, cut = decode_segment(file, data, header, newest=number == numbers[-1])
         segment = SegmentInUse(number, size)
         for offset, batch in batches:
-            log.replay(file, offset, batch)
-            segment.add(0, batch.entries)
+            log.apply_batch(file, offset, batch)
+            segment.record_batch(0, batch.entries)
         segments.append(segment)
     assert next_batch is not None, "the header's checksum covers that oldest <= number"
 
@@ -180,7 +180,7 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
 
 
 def _reconcile_log_with_snapshot(
-    log: _Log, snapshot: Snapshot | None
+    log: _ReplayedLog, snapshot: Snapshot | None
 ) -> tuple[LogTerms, tuple[int, int] | None]:
     """Check the replayed log against the snapshot, and return the pair (terms, restart).
 

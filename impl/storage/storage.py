@@ -177,11 +177,11 @@ class Storage:
         )
         data = encode_batch(batch, newest.number, self._next_batch)
         file = segment_file_name(newest.number)
-        with self._fail_on_error(file):
+        with self._mark_failed_on_error(file):
             self._disk.append(file, data)
             await self._disk.sync(file)
         self._next_batch += 1
-        newest.add(len(data), batch.entries)
+        newest.record_batch(len(data), batch.entries)
 
     async def _begin_segment(self, kept: list[SegmentInUse], restart: tuple[int, int] | None) -> None:
         """Create a new segment file and write the pending records to it. The log then consists of the older
@@ -196,7 +196,7 @@ class Storage:
         await self._replace_file(segment_file_name(number), data)
         self._next_batch += 1
         segment = SegmentInUse(number)
-        segment.add(len(data), batch.entries)
+        segment.record_batch(len(data), batch.entries)
         self._segments = [*kept, segment]
 
     def _take_pending_entries(self) -> list[Entry]:
@@ -205,12 +205,12 @@ class Storage:
         return entries
 
     async def _replace_file(self, file: str, data: bytes) -> None:
-        with self._fail_on_error(file):
+        with self._mark_failed_on_error(file):
             await self._disk.replace(file, data)
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for number in segments:
-            with self._fail_on_error(segment_file_name(number)):
+            with self._mark_failed_on_error(segment_file_name(number)):
                 self._disk.remove(segment_file_name(number))
 
     def _check_not_failed(self) -> None:
@@ -232,7 +232,7 @@ class Storage:
                 raise ValueError(f"entry {after.index} comes after entry {before.index}")
 
     @contextlib.contextmanager
-    def _fail_on_error(self, file: str) -> Iterator[None]:
+    def _mark_failed_on_error(self, file: str) -> Iterator[None]:
         """Mark the storage as failed if any exception interrupts the enclosed disk operation."""
         try:
             yield

@@ -131,7 +131,7 @@ class GossipInvariants:
         beliefs = self._beliefs[core.name]
         for effect in effects:
             if isinstance(effect, MemberChanged):
-                self._observe_change(core, beliefs, effect)
+                self._observe_member_change(core, beliefs, effect)
 
     def check_probe(self, core: Gossip, name: str) -> None:
         """Record that an agent started to probe the member `name`, and check that the member has not waited
@@ -188,8 +188,8 @@ class GossipInvariants:
         beliefs = self._beliefs[core.name]
         for member in core.members():
             belief = beliefs.get(member.name)
-            if belief is not None and not self._may_be_forgotten(core, belief, core.now_ns):
-                self._check_incarnation(core, belief, member)
+            if belief is not None and not self._may_have_forgotten_member(core, belief, core.now_ns):
+                self._check_incarnation_not_decreased(core, belief, member)
                 belief.incarnation = member.incarnation
             self._check_incarnation_not_invented(core, member)
 
@@ -202,7 +202,9 @@ class GossipInvariants:
         self._own[name] = own
         self._highest[name] = max(self._highest[name], own)
 
-    def _observe_change(self, core: Gossip, beliefs: dict[str, _MemberView], effect: MemberChanged) -> None:
+    def _observe_member_change(
+        self, core: Gossip, beliefs: dict[str, _MemberView], effect: MemberChanged
+    ) -> None:
         member, change = effect.member, effect.change
         before = beliefs.get(member.name)
         if change == "reaped":
@@ -210,7 +212,7 @@ class GossipInvariants:
             return
         self._check_incarnation_not_invented(core, member)
         if before is not None:
-            self._check_change(core, before, effect)
+            self._check_member_change(core, before, effect)
         elif change != "joined":
             raise self._record_violation(
                 "Sane Changes", f"{change} without having joined", core.name, member.name
@@ -225,7 +227,7 @@ class GossipInvariants:
         status = "suspect" if member.suspect and member.status == "alive" else member.status
         beliefs[member.name] = _MemberView(status, member.incarnation, member.address, member.changed_ns)
 
-    def _check_change(self, core: Gossip, before: _MemberView, effect: MemberChanged) -> None:
+    def _check_member_change(self, core: Gossip, before: _MemberView, effect: MemberChanged) -> None:
         member, change = effect.member, effect.change
         known = before.status
         gone = known in ("failed", "left")
@@ -239,9 +241,9 @@ class GossipInvariants:
         }[change]
         if not sane:
             raise self._record_violation("Sane Changes", f"{change}, though {known}", core.name, member.name)
-        if gone and change == "joined" and self._may_be_forgotten(core, before, member.changed_ns):
+        if gone and change == "joined" and self._may_have_forgotten_member(core, before, member.changed_ns):
             return
-        self._check_incarnation(core, before, member)
+        self._check_incarnation_not_decreased(core, before, member)
         moved = member.address != before.address
         if change in ("joined", "cleared") and not moved and member.incarnation <= before.incarnation:
             raise self._record_violation(
@@ -253,14 +255,14 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _may_be_forgotten(self, core: Gossip, belief: _MemberView, now_ns: int) -> bool:
+    def _may_have_forgotten_member(self, core: Gossip, belief: _MemberView, now_ns: int) -> bool:
         """Return whether a member has been failed or left for so long that `core` may have dropped its
         record, and would then accept any incarnation for it. `belief` is the member's last reported state."""
         if belief.status == "failed":
             return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
         return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns
 
-    def _check_incarnation(self, core: Gossip, before: _MemberView, member: Member) -> None:
+    def _check_incarnation_not_decreased(self, core: Gossip, before: _MemberView, member: Member) -> None:
         if member.incarnation < before.incarnation and member.address == before.address:
             raise self._record_violation(
                 "Monotonic Belief",
@@ -319,8 +321,8 @@ class WatchedGossip(Gossip):
         if self._probe is not None and self._probe is not before:
             self._invariants.check_probe(self, self._probe.target.name)
 
-    def _handle_suspect(self, update: Suspect) -> None:
-        super()._handle_suspect(update)
+    def _handle_suspect_update(self, update: Suspect) -> None:
+        super()._handle_suspect_update(update)
         self._invariants.check_suspicion(self, update.node)
 
     def take_effects(self) -> list[Effect]:

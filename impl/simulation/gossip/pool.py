@@ -242,7 +242,7 @@ class Pool:
         self._serial += 1
         heapq.heappush(self._heap, (time_ns, self._serial, action))
 
-    def _draw_latency(self) -> int:
+    def _draw_latency_ns(self) -> int:
         return self._random.randint(*self._latency_ns)
 
     def _run_effects(self, name: str, process: _Process) -> None:
@@ -273,7 +273,8 @@ class Pool:
             return
         origin = self._processes[source].address
         self._schedule(
-            self.now_ns + self._draw_latency(), partial(self._deliver_datagram, target, effect.data, origin)
+            self.now_ns + self._draw_latency_ns(),
+            partial(self._deliver_datagram, target, effect.data, origin),
         )
 
     def _deliver_datagram(self, name: str, data: bytes, origin: Address) -> None:
@@ -294,7 +295,7 @@ class Pool:
         for offset_ns in _STREAM_RETRY_NS:
             if since_ns + offset_ns < deadline_ns:
                 attempt = partial(self._try_connect, source, process, effect, target)
-                self._schedule(since_ns + offset_ns + 3 * self._draw_latency(), attempt)
+                self._schedule(since_ns + offset_ns + 3 * self._draw_latency_ns(), attempt)
         self._schedule(
             deadline_ns, partial(self._finish_stream, source, process, effect.token, None, "timed out")
         )

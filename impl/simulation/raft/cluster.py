@@ -54,7 +54,7 @@ class Machine(Protocol):
     def digest(self) -> object:
         """Return a value that is equal for equal states. It is called after every entry."""
 
-    def command(self, number: int) -> bytes:
+    def make_command(self, number: int) -> bytes:
         """Return an encoded command for a simulated client to propose. `number` counts the proposals, so
         that the commands can vary."""
 
@@ -79,7 +79,7 @@ class ChecksumMachine:
     def digest(self) -> object:
         return self._value
 
-    def command(self, number: int) -> bytes:
+    def make_command(self, number: int) -> bytes:
         return b"command %d" % number
 
 
@@ -105,11 +105,11 @@ class SimulatedServer:
     reads: dict[int, int] = field(default_factory=dict)
     """For each pending read, the cluster's commit index when it was requested."""
 
-    def local_ns(self, now_ns: int) -> int:
+    def to_local_time_ns(self, now_ns: int) -> int:
         """Convert a global time to this server's clock."""
         return self.clock_offset_ns + now_ns * self.clock_rate // PPM
 
-    def global_ns(self, local_ns: int) -> int:
+    def to_global_time_ns(self, local_ns: int) -> int:
         """Return the first global time at which this server's clock reaches `local_ns`."""
         return -((self.clock_offset_ns - local_ns) * PPM // self.clock_rate)
 
@@ -131,7 +131,7 @@ class Cluster:
         member_count = setting.servers + setting.nonvoters
         names = [str(number) for number in range(1, member_count + setting.spares + 1)]
         self.servers = {name: SimulatedServer(name, Disk(self.config.trailing_entries)) for name in names}
-        self.invariants = RaftInvariants(lambda name: self.servers[name].local_ns(self.now_ns))
+        self.invariants = RaftInvariants(lambda name: self.servers[name].to_local_time_ns(self.now_ns))
         self.reached: Counter[str] = Counter()
         """Coverage counters: how often each fault and rare event occurred in this run."""
         self.events = 0
@@ -175,7 +175,7 @@ class Cluster:
         """Return each running server with its core."""
         return [(server, server.core) for server in self.servers.values() if server.core is not None]
 
-    def leaders(self) -> list[tuple[SimulatedServer, Raft]]:
+    def list_leaders(self) -> list[tuple[SimulatedServer, Raft]]:
         """Return each running, unpaused server that considers itself leader, with its core."""
         return [
             (server, core)
@@ -185,7 +185,7 @@ class Cluster:
 
     def leader(self) -> Raft:
         """Return the core of the leader with the highest term. There must be a leader."""
-        return max((core for _, core in self.leaders()), key=lambda core: core.term)
+        return max((core for _, core in self.list_leaders()), key=lambda core: core.term)
 
     def list_other_servers(self, *names: ServerId) -> list[ServerId]:
         """Return the ids of all servers except `names`."""
@@ -237,13 +237,15 @@ class Cluster:
         index, term = 0, 0
         while self.now_ns < end_ns:
             self.advance(self.config.heartbeat_interval_ns)
-            if not self.leaders():
+            if not self.list_leaders():
                 continue
             leader = self.leader()
             server = self.servers[leader.id]
             if term != leader.term:
                 try:
-                    index = leader.propose(server.machine.command(0), server.local_ns(self.now_ns))
+                    index = leader.propose(
+                        server.machine.make_command(0), server.to_local_time_ns(self.now_ns)
+                    )
                 except ProposalRefused:
                     continue
                 term = leader.term
@@ -275,7 +277,7 @@ class Cluster:
             server.applied_index = restored.snapshot.index
         server.reads = {}
         server.wake_ns = NEVER_NS
-        core = self._core(server.id, self.config, restored, random, server.local_ns(self.now_ns))
+        core = self._core(server.id, self.config, restored, random, server.to_local_time_ns(self.now_ns))
         server.core = core
         self.run_effects(server, core)
         return core
@@ -294,7 +296,7 @@ class Cluster:
         if server.core is None and server.life == life:
             self.start(server)
 
-    def lose_power(self, server: SimulatedServer, survivors: int) -> None:
+    def crash_and_restart_later(self, server: SimulatedServer, survivors: int) -> None:
         """Crash a server and schedule its restart. Only the first `survivors` of its unsynced writes reach
         the disk.
 
@@ -316,7 +318,7 @@ class Cluster:
             for message in effects.send_now:
                 self._send(message)
             if effects.must_sync or effects.send_after_sync:
-                self.write(server, effects)
+                self.start_write(server, effects)
                 if server.core is not core:
                     return
             if effects.apply or effects.snapshot is not None:
@@ -336,7 +338,9 @@ class Cluster:
         """Schedule a tick of the server's Raft core at its current deadline. If the deadline has moved
         later by then, as it often does, the tick is rescheduled."""
         server.wake_ns = core.deadline_ns
-        self.schedule(max(self.now_ns, server.global_ns(server.wake_ns)), self._on_wakeup, server, core)
+        self.schedule(
+            max(self.now_ns, server.to_global_time_ns(server.wake_ns)), self._on_wakeup, server, core
+        )
 
     def _on_wakeup(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is not core:
@@ -344,7 +348,7 @@ class Cluster:
         if self.now_ns < server.resume_ns:
             self.schedule(server.resume_ns, self._on_wakeup, server, core)
             return
-        now_ns = server.local_ns(self.now_ns)
+        now_ns = server.to_local_time_ns(self.now_ns)
         if now_ns < server.wake_ns:
             return  # This wakeup was superseded.
         server.wake_ns = NEVER_NS
@@ -356,7 +360,7 @@ class Cluster:
 
     # ---- Disks
 
-    def write(self, server: SimulatedServer, write: Effects | Snapshot) -> None:
+    def start_write(self, server: SimulatedServer, write: Effects | Snapshot) -> None:
         """Queue a write on the server's simulated disk, and start a sync unless one is running. This may
         trigger an injected power cut.
 
@@ -365,7 +369,7 @@ class Cluster:
         server.disk.writing.append(write)
         at_once = bool(self.faults.power_cuts) and self._disks.random() < 0.5
         if at_once and self._should_cut_power(server, write, "written"):
-            self.lose_power(server, int(self._disks.random() * len(server.disk.writing)))
+            self.crash_and_restart_later(server, int(self._disks.random() * len(server.disk.writing)))
         elif len(server.disk.writing) == 1:
             self._start_sync(server)
 
@@ -383,9 +387,9 @@ class Cluster:
             return
         if self.faults.power_cuts and self._maybe_crash_in_sync(server, count):
             return
-        now_ns = server.local_ns(self.now_ns)
+        now_ns = server.to_local_time_ns(self.now_ns)
         for remaining in reversed(range(count)):
-            write = server.disk.complete()
+            write = server.disk.complete_oldest_write()
             if isinstance(write, Snapshot):
                 self.reached["snapshots"] += 1
                 core.compact(write)
@@ -394,7 +398,7 @@ class Cluster:
             for message in write.send_after_sync:
                 self._send(message)
             if self.faults.power_cuts and self._should_cut_power(server, write, "sent"):
-                self.lose_power(server, remaining)
+                self.crash_and_restart_later(server, remaining)
                 return
         if server.disk.writing:
             self._start_sync(server)
@@ -406,10 +410,10 @@ class Cluster:
         for position in range(count):
             write = server.disk.writing[position]
             if self._should_cut_power(server, write, "written"):
-                self.lose_power(server, int(self._disks.random() * (position + 1)))
+                self.crash_and_restart_later(server, int(self._disks.random() * (position + 1)))
                 return True
             if self._should_cut_power(server, write, "synced"):
-                self.lose_power(server, count)
+                self.crash_and_restart_later(server, count)
                 return True
         return False
 
@@ -453,10 +457,10 @@ class Cluster:
             self.reached["snapshots installed"] += 1
             machine.restore(effects.snapshot.data)
             server.applied_index = effects.snapshot.index
-            invariants.check_state(server.id, server.applied_index, machine.digest())
+            invariants.check_state_digest(server.id, server.applied_index, machine.digest())
         for entry in effects.apply:
             machine.apply(entry)
-            invariants.check_state(server.id, entry.index, machine.digest())
+            invariants.check_state_digest(server.id, entry.index, machine.digest())
             server.applied_index = entry.index
         assert server.core is not None
         server.core.on_applied(server.applied_index)
@@ -505,7 +509,7 @@ class Cluster:
         if self.now_ns < server.resume_ns:
             self.schedule(server.resume_ns, self._deliver, server, message)
         elif not self._cut or (message.source, message.target) not in self._cut:
-            core.receive(message, server.local_ns(self.now_ns))
+            core.receive(message, server.to_local_time_ns(self.now_ns))
             self.run_effects(server, core)
 
 

@@ -100,7 +100,7 @@ class Disk:
         self.writing: deque[Effects | Snapshot] = deque()
         self._trailing_entries = trailing_entries
 
-    def complete(self) -> Effects | Snapshot:
+    def complete_oldest_write(self) -> Effects | Snapshot:
         """Make the oldest pending write durable, and return it."""
         write = self.writing.popleft()
         if isinstance(write, Snapshot):
@@ -135,7 +135,7 @@ class Disk:
     def crash(self, survivors: int) -> None:
         """Complete the first `survivors` pending writes, and lose the rest."""
         for _ in range(survivors):
-            self.complete()
+            self.complete_oldest_write()
         self.writing.clear()
 
     def read_state(self) -> Restored:

@@ -37,18 +37,18 @@ Use
 `instrument` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
 `take_effects`, which a shell calls after every input. To report manually instead:
 
-    invariants.record_start(core)                 a server started or restarted
-    invariants.observe(core)                      its core handled an input
-    invariants.check_applied(id, entry)           its state machine applied an entry
-    invariants.record_snapshot_load(id, index)    its state machine loaded a snapshot
-    invariants.check_vote(id, term, candidate)    it sent its vote
-    invariants.record_response(id, term)          it responded to a leader
-    invariants.record_stop(id)                    it crashed
+    invariants.record_start(core)                       a server started or restarted
+    invariants.observe(core)                            its core handled an input
+    invariants.check_applied_entry(id, entry)           its state machine applied an entry
+    invariants.record_snapshot_load(id, index)          its state machine loaded a snapshot
+    invariants.check_vote(id, term, candidate)          it sent its vote
+    invariants.record_response_to_leader(id, term)      it responded to a leader
+    invariants.record_stop(id)                          it crashed
 
 In both cases, also report these if they are available:
 
-    invariants.check_state(id, index, digest)     the digest of the state after that entry
-    asked = invariants.committed_index            when a read is requested; and when it is confirmed:
+    invariants.check_state_digest(id, index, digest)    the digest of the state after that entry
+    asked = invariants.committed_index                  when a read is requested; and when it is confirmed:
     invariants.check_read(id, asked, index)
 
 Each call may raise PropertyViolated, which names the invariant, the servers and the index. The core's caller
@@ -141,7 +141,7 @@ class _ObservedServer:
 
 
 @dataclass(frozen=True, slots=True)
-class _KnownEntry:
+class _ObservedEntry:
     """An observed log entry, the term of the entry before it, and the first server that had it."""
 
     entry: Entry
@@ -178,7 +178,7 @@ class RaftInvariants:
         """The candidate for which each (server, term) has sent a vote."""
         self._answered: dict[ServerId, int] = {}
         """For each server, the latest term whose leader it has responded to."""
-        self._entries: dict[tuple[int, int], _KnownEntry] = {}
+        self._entries: dict[tuple[int, int], _ObservedEntry] = {}
         self._committed: dict[int, _CommittedEntry] = {}
         self._committed_in: list[tuple[int, int]] = []
         """(term of the server that committed, last index), in the order of indexes."""
@@ -235,7 +235,7 @@ class RaftInvariants:
         if core.configuration is not server.configuration:
             self._observe_configuration(server, core)
         if core.vote != server.vote or core.term != server.term:
-            self._observe_vote(server, core)
+            self._observe_term_and_vote(server, core)
         if core.commit_index != server.commit_index:
             self._observe_commit(server, core)
         if core.role is LEADER:
@@ -243,7 +243,7 @@ class RaftInvariants:
         else:
             server.leads_term = 0
 
-    def check_applied(self, server: ServerId, entry: Entry) -> None:
+    def check_applied_entry(self, server: ServerId, entry: Entry) -> None:
         """Check that `entry`, which the server applies, is the next committed entry."""
         watched = self._servers[server]
         if entry.index != watched.applied_index + 1:
@@ -286,11 +286,11 @@ class RaftInvariants:
                 found=candidate,
             )
 
-    def record_response(self, server: ServerId, term: int) -> None:
+    def record_response_to_leader(self, server: ServerId, term: int) -> None:
         """Record that a server has sent the leader of `term` a response that can renew its lease."""
         self._answered[server] = max(term, self._answered.get(server, 0))
 
-    def check_state(self, server: ServerId, index: int, digest: object) -> None:
+    def check_state_digest(self, server: ServerId, index: int, digest: object) -> None:
         """Check that a server's state `digest` after the entry at `index` equals that of the other
         servers."""
         known, first = self._states.setdefault(index, (digest, server))
@@ -341,7 +341,7 @@ class RaftInvariants:
         for entry in log.slice(first, log.last_index):
             known = self._entries.get((entry.index, entry.term))
             if known is None:
-                self._entries[entry.index, entry.term] = _KnownEntry(entry, previous_term, core.id)
+                self._entries[entry.index, entry.term] = _ObservedEntry(entry, previous_term, core.id)
             elif known.previous_term != previous_term or known.entry != entry:
                 raise self._record_violation(
                     "Log Matching",
@@ -470,7 +470,7 @@ class RaftInvariants:
 
     # ---- Terms and leaders
 
-    def _observe_vote(self, server: _ObservedServer, core: Raft) -> None:
+    def _observe_term_and_vote(self, server: _ObservedServer, core: Raft) -> None:
         before, now = (server.term, server.vote), (core.term, core.vote)
         if core.term < server.term or (core.term == server.term and server.vote is not None):
             raise self._record_violation(
@@ -613,26 +613,26 @@ class WatchedRaft(Raft):
         invariants = self._invariants
         invariants.observe(self)
         for message in effects.send_now:
-            self._report_sent(message)
+            self._report_sent_message(message)
         for message in effects.send_after_sync:
             self._to_send.append((effects.batch, message))
         if effects.snapshot is not None:
             invariants.record_snapshot_load(self.id, effects.snapshot.index)
         for entry in effects.apply:
-            invariants.check_applied(self.id, entry)
+            invariants.check_applied_entry(self.id, entry)
         return effects
 
     def on_synced(self, batch: int, now_ns: int) -> None:
         super().on_synced(batch, now_ns)
         while self._to_send and self._to_send[0][0] <= batch:
-            self._report_sent(self._to_send.popleft()[1])
+            self._report_sent_message(self._to_send.popleft()[1])
 
-    def _report_sent(self, message: Message) -> None:
+    def _report_sent_message(self, message: Message) -> None:
         """Report a sent message to the invariant checker. From now on the server must honor the vote or term
         in the message, even after a restart."""
         if isinstance(message, AppendReply):
             if message.sent_ns is not None:
-                self._invariants.record_response(self.id, message.term)
+                self._invariants.record_response_to_leader(self.id, message.term)
         elif isinstance(message, RequestVote):
             self._invariants.check_vote(self.id, message.term, message.source)
         elif isinstance(message, VoteReply) and message.granted:

@@ -124,30 +124,30 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
     focus = focus or random.choice(FOCUSES)
     votes, logs, snapshots, members, leases = (focus == each for each in FOCUSES)
 
-    def draw_rate(*values: float, common: bool = False) -> float:
+    def draw_rate_or_zero(*values: float, common: bool = False) -> float:
         """Return one of `values` at random if the fault is drawn to be on, and 0 otherwise. It is on with
         probability 0.8 if `common`, and 0.25 if not."""
         return random.choice(values) if random.random() < (0.8 if common else 0.25) else 0
 
     def draw_interval_ns(*milliseconds: int, common: bool = False) -> int:
-        return int(draw_rate(*milliseconds, common=common)) * MILLISECOND_NS
+        return int(draw_rate_or_zero(*milliseconds, common=common)) * MILLISECOND_NS
 
     def draw_power_cuts(record: RecordKind, common: bool) -> list[PowerCut]:
         often = 0.02 if record == "entries" else 0.3
         return [
-            PowerCut(record, "written", draw_rate(often / 10, often / 3, often, common=common)),
-            PowerCut(record, "synced", draw_rate(often / 10, often / 3)),
-            PowerCut(record, "sent", draw_rate(often / 10, often / 3, often, common=common)),
+            PowerCut(record, "written", draw_rate_or_zero(often / 10, often / 3, often, common=common)),
+            PowerCut(record, "synced", draw_rate_or_zero(often / 10, often / 3)),
+            PowerCut(record, "sent", draw_rate_or_zero(often / 10, often / 3, often, common=common)),
         ]
 
     faults = Faults(
-        loss=draw_rate(0.02, 0.1, common=votes),
-        duplication=draw_rate(0.05, 0.3, common=snapshots),
+        loss=draw_rate_or_zero(0.02, 0.1, common=votes),
+        duplication=draw_rate_or_zero(0.05, 0.3, common=snapshots),
         delay_ns_max=random.choice((2, 2, 10, 25)) * MILLISECOND_NS,
-        late=draw_rate(0.02, 0.1, common=votes or snapshots),
+        late=draw_rate_or_zero(0.02, 0.1, common=votes or snapshots),
         sync_ns_max=random.choice((1, 1, 5, 25)) * MILLISECOND_NS,
         apply_ns_max=draw_interval_ns(1, 20, 100),
-        partitions=int(draw_rate(2, 4, 8, common=leases or logs or members)),
+        partitions=int(draw_rate_or_zero(2, 4, 8, common=leases or logs or members)),
         crash_interval_ns=draw_interval_ns(3000, 1000, 300, common=votes),
         leader_life_ns_max=draw_interval_ns(500, 150, 30, common=logs or votes or members),
         power_cuts=(
@@ -158,7 +158,7 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
         ),
         pause_interval_ns=draw_interval_ns(1500, 500, 250, common=leases),
         membership_interval_ns=draw_interval_ns(300, 100, 20, common=members),
-        membership_at_election=draw_rate(0.1, 0.3, 1.0, common=members),
+        membership_at_election=draw_rate_or_zero(0.1, 0.3, 1.0, common=members),
         transfer_interval_ns=draw_interval_ns(700, 200, common=members),
         snapshot_interval_ns=draw_interval_ns(100, 20, 5, common=snapshots),
         clock_ppm_max=random.choice((CLOCK_PPM_MAX,) if leases else (0, 1000, CLOCK_PPM_MAX)),

@@ -63,30 +63,33 @@ class Simulation(Cluster):
     def run(self, duration_ns: int) -> None:
         """Run clients and inject faults for `duration_ns`."""
         faults, load = self.faults, self._load
-        for interval_ns, action in (
-            (load.proposal_interval_ns, self._propose),
-            (load.read_interval_ns, self._read),
-            (faults.crash_interval_ns, self._crash_some),
-            (faults.pause_interval_ns, self._pause_one),
-            (faults.membership_interval_ns, self._change_membership),
-            (faults.transfer_interval_ns, self._transfer),
-            (faults.snapshot_interval_ns, self._snapshot_one),
+        # The strings are seeds. Changing one would change which seeds find the known bugs.
+        for interval_ns, action, purpose in (
+            (load.proposal_interval_ns, self._propose_commands, "_propose"),
+            (load.read_interval_ns, self._start_client_read, "_read"),
+            (faults.crash_interval_ns, self._crash_random_servers, "_crash_some"),
+            (faults.pause_interval_ns, self._pause_random_server, "_pause_one"),
+            (faults.membership_interval_ns, self._change_membership, "_change_membership"),
+            (faults.transfer_interval_ns, self._transfer_leadership, "_transfer"),
+            (faults.snapshot_interval_ns, self._take_snapshot_on_random_server, "_snapshot_one"),
         ):
             if interval_ns:
-                self._schedule_repeatedly(interval_ns, self.now_ns + duration_ns, action)
+                self._schedule_repeatedly(interval_ns, self.now_ns + duration_ns, action, purpose)
         random = self.make_random("partitions")
         slot_ns = duration_ns // max(1, faults.partitions)
         for number in range(faults.partitions):
             cut_ns = self.now_ns + number * slot_ns + int(random.random() * slot_ns * 0.5)
             heal_ns = cut_ns + int((0.2 + 0.8 * random.random()) * slot_ns * 0.5)
-            self.schedule(cut_ns, _call_action, self._partition, random)
-            self.schedule(heal_ns, _call_action, self._heal, random)
+            self.schedule(cut_ns, _call_action, self._inject_random_partition, random)
+            self.schedule(heal_ns, _call_action, self._heal_partition, random)
         self.advance(duration_ns)
 
-    def _schedule_repeatedly(self, interval_ns: int, end_ns: int, action: Callable[[Random], None]) -> None:
+    def _schedule_repeatedly(
+        self, interval_ns: int, end_ns: int, action: Callable[[Random], None], purpose: str
+    ) -> None:
         """Schedule `action` at random intervals, with a mean of `interval_ns`, until `end_ns`.
 
-        The action's name seeds its random generator, so renaming an action changes the runs of all seeds.
+        `purpose` seeds the action's random generator, so changing that string changes the runs of all seeds.
         """
 
         def run_action(random: Random) -> None:
@@ -99,18 +102,18 @@ class Simulation(Cluster):
                 self.now_ns + 1 + int(random.random() * 2 * interval_ns), _call_action, run_action, random
             )
 
-        random = self.make_random(action.__name__)
+        random = self.make_random(purpose)
         schedule_next()
 
     def _pick_leader(self, random: Random) -> tuple[SimulatedServer, Raft] | None:
         """Return a random server that considers itself leader, with its core, or None if there is no such
         server. A later leader may already have replaced it."""
-        leaders = self.leaders()
+        leaders = self.list_leaders()
         return leaders[int(random.random() * len(leaders))] if leaders else None
 
     # ---- Clients
 
-    def _propose(self, random: Random) -> None:
+    def _propose_commands(self, random: Random) -> None:
         leader = self._pick_leader(random)
         count = 9 if random.random() < 0.25 else 1
         if leader is None:
@@ -118,16 +121,16 @@ class Simulation(Cluster):
         server, core = leader
         if core.last_index - core.commit_index > BACKLOG_MAX:
             return
-        now_ns = server.local_ns(self.now_ns)
+        now_ns = server.to_local_time_ns(self.now_ns)
         for _ in range(count):
             self._proposals += 1
             try:
-                core.propose(server.machine.command(self._proposals), now_ns)
+                core.propose(server.machine.make_command(self._proposals), now_ns)
             except ProposalRefused:
                 break
         self.run_effects(server, core)
 
-    def _read(self, random: Random) -> None:
+    def _start_client_read(self, random: Random) -> None:
         leader = self._pick_leader(random)
         if leader is not None:
             self._start_read_on_leader(*leader)
@@ -136,7 +139,7 @@ class Simulation(Cluster):
         if server.core is core and core.role is Role.LEADER:
             self._requests += 1
             server.reads[self._requests] = self.committed
-            core.read_index(self._requests, server.local_ns(self.now_ns))
+            core.read_index(self._requests, server.to_local_time_ns(self.now_ns))
             self.run_effects(server, core)
 
     # ---- Faults of servers
@@ -158,7 +161,7 @@ class Simulation(Cluster):
         self.reached["leaders deposed"] += 1
         random = self._leader_faults.random
         if random() < 0.5:
-            self.lose_power(server, int(random() * (len(server.disk.writing) + 1)))
+            self.crash_and_restart_later(server, int(random() * (len(server.disk.writing) + 1)))
             return
         links = [(server.id, other) for other in self.list_other_servers(server.id)]
         if random() < 0.7:
@@ -167,7 +170,7 @@ class Simulation(Cluster):
         duration_ns = int(random() * 4 * self.config.heartbeat_timeout_ns)
         self.schedule(self.now_ns + duration_ns, _call_action, self.restore_links, links)
 
-    def _crash_some(self, random: Random) -> None:
+    def _crash_random_servers(self, random: Random) -> None:
         """Cut the power of the leader, of one or two random servers, or of all servers."""
         count = random.choice((1, 1, 1, 2, len(self.servers)))
         servers = random.sample(list(self.servers.values()), count)
@@ -182,7 +185,7 @@ class Simulation(Cluster):
                 self.crash(server, survivors)
                 self.restart_later(server, down_ns)
 
-    def _pause_one(self, random: Random) -> None:
+    def _pause_random_server(self, random: Random) -> None:
         """Pause the leader or a random server for a random time.
 
         If the server still considers itself leader when it resumes, its first input is a client's read, which
@@ -198,7 +201,7 @@ class Simulation(Cluster):
 
     # ---- Faults of links
 
-    def _partition(self, random: Random) -> None:
+    def _inject_random_partition(self, random: Random) -> None:
         """Replace the current network partition with a random one.
 
         The new partition splits the cluster in two, cuts random links, or cuts all links to or all links from
@@ -220,7 +223,7 @@ class Simulation(Cluster):
         self.heal()
         self.cut(links)
 
-    def _heal(self, random: Random) -> None:
+    def _heal_partition(self, random: Random) -> None:
         self.heal()
 
     # ---- Operator actions
@@ -238,24 +241,24 @@ class Simulation(Cluster):
         if len(core.configuration.voters) > 2:
             choices += [RemoveServer(name), DemoteVoter(name)]
         try:
-            core.propose_configuration(random.choice(choices), server.local_ns(self.now_ns))
+            core.propose_configuration(random.choice(choices), server.to_local_time_ns(self.now_ns))
         except ProposalRefused:
             return
         self.reached["membership changes"] += 1
         self.run_effects(server, core)
 
-    def _transfer(self, random: Random) -> None:
+    def _transfer_leadership(self, random: Random) -> None:
         leader = self._pick_leader(random)
         if leader is not None:
             server, core = leader
             try:
-                core.transfer_leadership(None, server.local_ns(self.now_ns))
+                core.transfer_leadership(None, server.to_local_time_ns(self.now_ns))
             except ProposalRefused:
                 return
             self.reached["transfers"] += 1
             self.run_effects(server, core)
 
-    def _snapshot_one(self, random: Random) -> None:
+    def _take_snapshot_on_random_server(self, random: Random) -> None:
         """Make a random running server take a snapshot of its applied state. Do nothing if that server has
         stored, or is writing, a snapshot that is at least as recent."""
         live = self.list_running_servers()
@@ -269,7 +272,7 @@ class Simulation(Cluster):
         ]
         if index > max(snapshot.index if snapshot else 0 for snapshot in snapshots):
             data = server.machine.snapshot()
-            self.write(server, Snapshot(index, core.term_at(index), core.configuration_at(index), data))
+            self.start_write(server, Snapshot(index, core.term_at(index), core.configuration_at(index), data))
 
 
 def _call_action(action: Callable[[Any], object], argument: Any) -> None:

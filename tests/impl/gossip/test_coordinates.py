@@ -66,7 +66,7 @@ def test_a_single_long_round_trip_is_not_believed() -> None:
     for round_trip_ms in (201, 200, 1900):
         disturbed.update("a", there, round_trip_ms * MILLISECOND)
     assert steady.coordinate == disturbed.coordinate
-    disturbed.forget("a")
+    disturbed.forget_node("a")
     disturbed.update("a", there, 1900 * MILLISECOND)
     steady.update("a", there, 203 * MILLISECOND)
     assert disturbed.coordinate.distance_to(there) > steady.coordinate.distance_to(there) + 0.05

@@ -173,7 +173,7 @@ def test_a_tick_does_not_cost_more_in_a_larger_pool() -> None:
     looked_at = 0
     for number in range(5000):
         host = bytes((10, 1, number >> 8, number & 255))
-        core._handle_alive(Alive(1, f"x{number}", host, 7946, b"\xff\x80", (1, 5, 2, 2, 5, 5)))
+        core._handle_alive_update(Alive(1, f"x{number}", host, 7946, b"\xff\x80", (1, 5, 2, 2, 5, 5)))
 
     def wanted(node: object) -> bool:
         nonlocal looked_at
@@ -264,7 +264,7 @@ def test_a_partition_heals_as_fast_as_with_real_serf(
 
 
 class NeverRefutes(Gossip):
-    def _refute(self, accused_incarnation: int) -> None:
+    def _refute_accusation(self, accused_incarnation: int) -> None:
         pass
 
 
@@ -274,12 +274,12 @@ class NoIndirectProbes(Gossip):
 
 
 class PushPullBuries(Gossip):
-    def _merge_dead_state(self, state: NodeState) -> None:
-        self._handle_dead(Dead(state.incarnation, state.name, self.name))
+    def _merge_dead_member_state(self, state: NodeState) -> None:
+        self._handle_dead_update(Dead(state.incarnation, state.name, self.name))
 
 
 class EqualAliveClears(Gossip):
-    def _is_newer_alive(self, node: Node, news: Alive) -> bool:
+    def _is_alive_update_newer(self, node: Node, news: Alive) -> bool:
         return news.incarnation >= node.incarnation
 
 

@@ -255,7 +255,7 @@ class Script:
         disk, core = self.disks[name], self.cores[name]
         busy = bool(disk.writing)
         while disk.writing:
-            effects = disk.complete()
+            effects = disk.complete_oldest_write()
             assert isinstance(effects, Effects)
             core.on_synced(effects.batch, self.now_ns)
             self.network += effects.send_after_sync

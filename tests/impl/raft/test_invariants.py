@@ -38,7 +38,7 @@ def cluster() -> Cluster:
     cluster.advance(1000 * MILLISECOND_NS)
     server = cluster.servers[cluster.leader().id]
     for number in range(5):
-        cluster.leader().propose(b"%d" % number, server.local_ns(cluster.now_ns))
+        cluster.leader().propose(b"%d" % number, server.to_local_time_ns(cluster.now_ns))
     cluster.run_effects(server, cluster.leader())
     cluster.advance(500 * MILLISECOND_NS)
     assert cluster.committed >= 6
@@ -262,9 +262,9 @@ def applied(*entries: Entry) -> RaftInvariants:
         core.commit_index = 3
         invariants.observe(core)
     for entry in cores[0].log.slice(1, 3):
-        invariants.check_applied("1", entry)
+        invariants.check_applied_entry("1", entry)
     for entry in entries:
-        invariants.check_applied("2", entry)
+        invariants.check_applied_entry("2", entry)
     return invariants
 
 
@@ -284,17 +284,17 @@ def test_nothing_is_left_out_when_entries_are_applied() -> None:
 def test_after_a_snapshot_applying_goes_on_behind_it() -> None:
     invariants = applied()
     invariants.record_snapshot_load("2", 2)
-    invariants.check_applied("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
+    invariants.check_applied_entry("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
     with pytest.raises(PropertyViolated, match="State Machine Safety"):
-        invariants.check_applied("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
+        invariants.check_applied_entry("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
 
 
 def test_states_after_the_same_entry_are_equal() -> None:
     invariants = applied()
-    invariants.check_state("1", 3, b"digest")
-    invariants.check_state("2", 3, b"digest")
+    invariants.check_state_digest("1", 3, b"digest")
+    invariants.check_state_digest("2", 3, b"digest")
     with pytest.raises(PropertyViolated, match="Equal States"):
-        invariants.check_state("2", 3, b"other")
+        invariants.check_state_digest("2", 3, b"other")
 
 
 def test_a_read_is_not_older_than_its_question() -> None:
@@ -378,7 +378,7 @@ def test_watching_reports_starts_inputs_and_what_is_applied() -> None:
     assert invariants.leaders == {core.term: "1"}
     assert invariants.committed_index == core.last_index == 1
     with pytest.raises(PropertyViolated, match="after 1"):
-        invariants.check_applied("1", Entry(1, core.term, int(EntryKind.NOOP), b""))
+        invariants.check_applied_entry("1", Entry(1, core.term, int(EntryKind.NOOP), b""))
     assert type(core).__name__ == "Raft"
     assert isinstance(core, Raft)
 

@@ -83,7 +83,7 @@ def test_of_a_deleted_tree_all_are_told_as_if_it_had_gone_one_by_one(
     watches = Watches(touched)
     for is_key, name in watched:
         (watches.on_key if is_key else watches.on_prefix)(name, lambda: None)
-    watches.touch_sorted(sorted(keys))
+    watches.touch_sorted_keys(sorted(keys))
     at_once = list(touched)
     touched.clear()
     for key in sorted(keys):

@@ -186,7 +186,7 @@ class _KVMachine:
     def digest(self) -> object:
         return self._machine.digest()
 
-    def command(self, number: int) -> bytes:
+    def make_command(self, number: int) -> bytes:
         key = f"key {number * 7 % 5}"
         return encode_command(Delete(key) if number % 3 == 0 else Set(key, b"%d" % number))
 
@@ -246,10 +246,10 @@ def a_leader_fails(system: System, seed: int) -> None:
     election timeouts."""
     cluster = Cluster(seed, Setting(servers=5, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
-    _require(cluster.leaders(), "Liveness", "nobody leads after ten election timeouts")
+    _require(cluster.list_leaders(), "Liveness", "nobody leads after ten election timeouts")
     cluster.crash(cluster.servers[cluster.leader().id])
     cluster.advance(6 * cluster.config.election_timeout_ns)
-    _require(cluster.leaders(), "Liveness", "nobody leads six election timeouts after the leader failed")
+    _require(cluster.list_leaders(), "Liveness", "nobody leads six election timeouts after the leader failed")
 
 
 def leaders_that_leave(system: System, seed: int) -> None:
@@ -258,7 +258,7 @@ def leaders_that_leave(system: System, seed: int) -> None:
     cluster = Simulation(seed, Setting(servers=4, faults=Faults(loss=0.25), load=load), core=system.raft)
     for _ in range(10):
         cluster.run(150 * MILLISECOND_NS)
-        if not cluster.leaders():
+        if not cluster.list_leaders():
             continue
         core = cluster.leader()
         absent = [name for name in cluster.servers if name not in core.configuration.voters]
@@ -277,7 +277,7 @@ def a_quiet_failover(system: System, seed: int) -> None:
     leader = cluster.leader()
     server = cluster.servers[leader.id]
     server.reads[0] = cluster.committed
-    leader.read_index(0, server.local_ns(cluster.now_ns))
+    leader.read_index(0, server.to_local_time_ns(cluster.now_ns))
     cluster.run_effects(server, leader)
     cluster.advance(cluster.config.election_timeout_ns)
     _require(0 not in server.reads, "Liveness", f"{leader.id} leads, and answers no read while nobody writes")
@@ -293,7 +293,7 @@ def a_deaf_server_hears_again(system: System, seed: int) -> None:
     cluster.advance(10 * cluster.config.election_timeout_ns)
     cluster.heal()
     cluster.advance(5 * cluster.config.election_timeout_ns)
-    undisturbed = leader in [core for _, core in cluster.leaders()] and leader.term == term
+    undisturbed = leader in [core for _, core in cluster.list_leaders()] and leader.term == term
     _require(undisturbed, "Undisturbed Leader", f"{deaf} came back, and term {term} of {leader.id} ended")
 
 
@@ -305,7 +305,7 @@ def a_transfer_under_load(system: System, seed: int) -> None:
     cluster.run(1000 * MILLISECOND_NS)
     leader = cluster.leader()
     server = cluster.servers[leader.id]
-    leader.transfer_leadership(None, server.local_ns(cluster.now_ns))
+    leader.transfer_leadership(None, server.to_local_time_ns(cluster.now_ns))
     cluster.run_effects(server, leader)
     cluster.run(cluster.config.election_timeout_ns)
     _require(cluster.leader() is not leader, "Liveness", f"{leader.id} could not hand over")
@@ -325,7 +325,7 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     rest = cluster.list_other_servers(one, five)
     cluster.partition([one, five], rest)
     _change_members(cluster, one, AddVoter(five, make_placeholder_address(five)))
-    while not any(server.id in rest for server, _ in cluster.leaders()):
+    while not any(server.id in rest for server, _ in cluster.list_leaders()):
         cluster.advance(MILLISECOND_NS // 10)
     two = cluster.leader().id
     _, four = (name for name in rest if name != two)
@@ -343,7 +343,7 @@ def two_leaders_change_members(system: System, seed: int) -> None:
 def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer) -> None:
     server = cluster.servers[name]
     assert server.core is not None
-    server.core.propose_configuration(change, server.local_ns(cluster.now_ns))
+    server.core.propose_configuration(change, server.to_local_time_ns(cluster.now_ns))
     cluster.run_effects(server, server.core)
 
 
