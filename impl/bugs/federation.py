@@ -54,7 +54,7 @@ class KeepsTheDeadInFront(Agent):
         await super().start()
         if self.wan is None:
             return
-        alive = self.wan.servers
+        alive = self.wan.get_server_list
         pinned: dict[str, ServerList] = {}
 
         def get_pinned_servers(datacenter: str) -> ServerList | None:
@@ -64,7 +64,7 @@ class KeepsTheDeadInFront(Agent):
                 pinned[datacenter].update([first])
             return pinned.get(datacenter, there)
 
-        self.wan.servers = get_pinned_servers  # type: ignore[method-assign]
+        self.wan.get_server_list = get_pinned_servers  # type: ignore[method-assign]
 
 
 class OvershootsItsPlace(Gossip):

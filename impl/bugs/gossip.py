@@ -94,9 +94,9 @@ class ProbesAtRandom(Gossip):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         table = self._table
-        table.pick_next_probe_target = lambda wanted, now_ns: next(
+        table.pick_next_probe_target = lambda wanted, now_ns: next(  # type: ignore[method-assign]
             iter(table.pick_random_nodes(1, wanted)), None
-        )  # type: ignore[method-assign]
+        )
 
 
 class TakesAnyAck(Gossip):
