@@ -31,7 +31,7 @@ from splitbrain.harness import report
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import judge
-from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.sweep import Plan, parse_seeds
 from splitbrain.harness.store import TestRecord, write_results, write_test
@@ -67,7 +67,7 @@ def measure(record: TestRecord) -> Run:
         directory = Path(folder)
         with measured.phase("simulation"):
             world, test = Sim(), build_test(record)
-            problems = run_in(test, world, directory, PhaseRecorder())
+            problems = run_synchronously(test, world, directory, PhaseRecorder())
         with measured.phase("checks"):
             history = History.read(directory / "history.jsonl")
             results = judge(history, build_checkers(test), problems, test.nemesis.safety_only)

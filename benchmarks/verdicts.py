@@ -80,7 +80,7 @@ def measure(seed: int) -> tuple[str, bool, str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seeds", type=parse_seeds, default=range(300), metavar="A:B")
-    parser.add_argument("--jobs", type=int, default=capacity.usable_cores())
+    parser.add_argument("--jobs", type=int, default=capacity.count_usable_cores())
     options = parser.parse_args()
     outcomes: Counter[str] = Counter()
     differing = 0

@@ -32,9 +32,9 @@ from typing import Any
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import (
     Number,
-    exact_sum,
     is_number,
     max_rounding_error,
+    sum_exactly,
     to_exact_number,
     to_json_number,
 )
@@ -81,7 +81,7 @@ class Bank:
         _, first = min(reads, key=lambda read: int(operations.complete[read[0]]))
         accounts = set(first)
         total = (
-            exact_sum(_keep_only_numbers(first.values()))
+            sum_exactly(_keep_only_numbers(first.values()))
             if self.total is None
             else to_exact_number(self.total)
         )
@@ -156,7 +156,7 @@ class Bank:
                 "No balance",
                 f"read {describe.value_text(balances[empty])} as the balance of account {empty}",
             )
-        if (found := exact_sum(numbers)) != total:
+        if (found := sum_exactly(numbers)) != total:
             off = abs(Fraction(found - total)) > max_rounding_error(numbers, additions)
             what = f"read balances that sum to {to_json_number(found)}, not {to_json_number(total)}"
             return "Wrong total" if off else _ROUNDED, what

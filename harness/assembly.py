@@ -334,7 +334,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
 
 def explain_missing_promise(test: Test) -> str | None:
     """Return a message if the system makes no promise for the test's workload, or else None."""
-    from splitbrain.harness.store.spec import node_names
+    from splitbrain.harness.store.spec import generate_node_names
 
     if test.promise is not None:
         return None
@@ -343,7 +343,7 @@ def explain_missing_promise(test: Test) -> str | None:
     if test.system.datacenters_max > 1 and test.workload.name in test.system.promises(
         replace(test.options, datacenters=1)
         if many
-        else replace(test.options, datacenters=2, nodes=tuple(node_names(2 * len(test.nodes), 2)))
+        else replace(test.options, datacenters=2, nodes=tuple(generate_node_names(2 * len(test.nodes), 2)))
     ):
         kept = (
             "one datacenter: leave out --datacenters" if many else "several datacenters: add --datacenters=3"

@@ -101,7 +101,7 @@ ORDINARY_COMPRESSION = 40
 OPTION_HELP = "change a limit, such as line=1G or log=1G (docs/limits.md); may be repeated"
 
 
-def check_unpacked(unpacked: int, packed: int, place: object) -> None:
+def check_decompressed_size(unpacked: int, packed: int, place: object) -> None:
     """Guard against decompression bombs: raise LimitExceeded if compressed data expands too much.
 
     `packed` and `unpacked` are the sizes in bytes before and after. Data with an ordinary compression ratio

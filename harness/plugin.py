@@ -250,7 +250,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
     if places is not None:
         named = zip(resolve.list_node_names(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
-    if resolve.is_adopting(config.option):
+    if resolve.is_using_running_cluster(config.option):
         setting = (
             ", and --setting affects only its clients" if get_option_value(config.option, "setting") else ""
         )

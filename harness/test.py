@@ -280,7 +280,7 @@ class Mark:
 
 
 @dataclass(frozen=True, slots=True)
-class SpareFaults:
+class FallbackFaults:
     """A source of extra faults of one type, such as partitions.
 
     The run injects the extra faults if none of the scheduled faults of that type took effect.
@@ -324,7 +324,7 @@ class Package:
     skipped: Mapping[str, str] = field(default_factory=dict)
     """The faults that `all` requested but this world cannot inject, with the reasons. The header and the
     report list them."""
-    spare: Mapping[str, SpareFaults] = field(default_factory=dict)
+    spare: Mapping[str, FallbackFaults] = field(default_factory=dict)
     """The spare faults of each kind."""
 
     @property

@@ -33,7 +33,7 @@ from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.data_directory import refuse_newer_files
 from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.settings.flags import UsageError
-from splitbrain.impl.settings.load import load, with_node_id
+from splitbrain.impl.settings.load import assign_node_id, load
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import CorruptData, DiskFailed, UnknownVersion
 from splitbrain.impl.tls.settings import BrokenTls, TlsContexts
@@ -117,7 +117,7 @@ class AgentRunner:
         for warning in self.warnings:
             log.warning("%s", warning)
         refuse_newer_files(ports.disk)
-        agent = self.agent = self.make(await with_node_id(self.config, ports), ports)
+        agent = self.agent = self.make(await assign_node_id(self.config, ports), ports)
         agent.reload = self.reload
         self._watches = WatchRunner(agent, ports)
         try:

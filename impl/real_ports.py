@@ -343,7 +343,7 @@ def _enable_keepalive(stream: socket.socket) -> None:
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS_MAX)
 
 
-def system_ports(disk: SystemDisk) -> Ports:
+def make_system_ports(disk: SystemDisk) -> Ports:
     """Return the real clock, network and randomness of this machine, together with the open data directory
     `disk`."""
     return Ports(clock=SystemClock(), disk=disk, network=SystemNetwork(), random=random.SystemRandom())

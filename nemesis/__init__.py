@@ -43,7 +43,7 @@ A fault certainly lasts from the completion of its `start-` to the invocation of
 the main phase (`Package.final_generator`) undo whatever is left, and the last of them is the final heal.
 """
 
-from splitbrain.nemesis.catalogue import registry, unsurvivable_faults
+from splitbrain.nemesis.catalogue import list_unsurvivable_factories, registry
 from splitbrain.nemesis.composition import (
     NONE,
     ComposedNemesis,
@@ -65,6 +65,6 @@ __all__ = (
     "build_seeded_package",
     "compose",
     "describe_missing_capabilities",
+    "list_unsurvivable_factories",
     "registry",
-    "unsurvivable_faults",
 )

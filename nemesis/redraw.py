@@ -20,7 +20,7 @@ from splitbrain.harness.faults.timeline import is_fault, is_start, parse_fault_n
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper, fill
 from splitbrain.harness.history import Op
-from splitbrain.harness.test import Package, SpareFaults
+from splitbrain.harness.test import FallbackFaults, Package
 from splitbrain.nemesis.schedule import (
     DurationPreservingSchedule,
     PostponedSchedule,
@@ -114,5 +114,5 @@ def build_package_with_spare_faults(
     return replace(
         package,
         generator=package.generator if timing.alone else RetryingFaultSchedule(gen.lift(package.generator)),
-        spare=dict.fromkeys(package.kinds, SpareFaults(draw_spare_schedule, seconds)),
+        spare=dict.fromkeys(package.kinds, FallbackFaults(draw_spare_schedule, seconds)),
     )

@@ -10,7 +10,7 @@ from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
-from splitbrain.nemesis.catalogue import registry, unsurvivable_faults
+from splitbrain.nemesis.catalogue import list_unsurvivable_factories, registry
 from splitbrain.nemesis.composition import (
     NONE,
     RUN_CAPABILITIES,
@@ -50,7 +50,7 @@ def build_package(
     """
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
-    known = {**registry(), **unsurvivable_faults()}
+    known = {**registry(), **list_unsurvivable_factories()}
     wanted = [name.strip() for name in names.split(",") if name.strip()]
     if wanted == ["none"]:
         return NONE

@@ -18,7 +18,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads.services import ServicesClient, discovery_bound_seconds
+from splitbrain.workloads.services import ServicesClient, get_discovery_bound_seconds
 
 SERVICE = "shop"
 JUDGED_SECONDS = 10.0
@@ -62,7 +62,7 @@ class FailoverWorkload(Workload):
         return Operation("nearest", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
-        return BACK_SECONDS + discovery_bound_seconds(test) + 5.0
+        return BACK_SECONDS + get_discovery_bound_seconds(test) + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return FailoverClient(await test.kv(cluster, node, "register", "deregister", "nearest"))
@@ -74,8 +74,8 @@ class FailoverWorkload(Workload):
         }
         return (
             Failover(
-                discovery_bound_seconds(test),
-                discovery_bound_seconds(test) + test.system.recovery_bound(test.options),
+                get_discovery_bound_seconds(test),
+                get_discovery_bound_seconds(test) + test.system.recovery_bound(test.options),
                 datacenters,
             ),
             *build_common_checkers(test),

@@ -70,7 +70,7 @@ class Services(Workload):
         return float(operation.value["wait"]) if operation.f == "discover" and operation.value else 0.0
 
     def recovery_seconds(self, test: Test) -> float:
-        return LAST_NS / 1e9 + discovery_bound_seconds(test) + 5.0
+        return LAST_NS / 1e9 + get_discovery_bound_seconds(test) + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return ServicesClient(await test.kv(cluster, node, "register", "deregister", "discover"))
@@ -82,7 +82,9 @@ class Services(Workload):
             indexes = Hoped(Indexes(required=False))
         return (
             Discovery(
-                discovery_bound_seconds(test), test.nodes, () if fresh else test.nodes[: test.options.servers]
+                get_discovery_bound_seconds(test),
+                test.nodes,
+                () if fresh else test.nodes[: test.options.servers],
             ),
             indexes,
             *build_common_checkers(test),
@@ -204,7 +206,7 @@ def _get_watched_service(thread: int) -> str:
     return SERVICES[thread % len(SERVICES)]
 
 
-def discovery_bound_seconds(test: Test) -> float:
+def get_discovery_bound_seconds(test: Test) -> float:
     """Return the promised limit, in seconds, on how long a change may take to appear in service queries.
 
     Raises SetupError if the system promises no limit.

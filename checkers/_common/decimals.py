@@ -27,7 +27,7 @@ def to_exact_number(value: float | Fraction) -> Number:
     return int(number) if number.denominator == 1 else number
 
 
-def exact_sum(values: Collection[float]) -> Number:
+def sum_exactly(values: Collection[float]) -> Number:
     return (
         to_exact_number(sum(map(to_exact_number, values)))
         if float in set(map(type, values))
@@ -43,7 +43,7 @@ def max_rounding_error(values: Collection[float], steps: int) -> Number:
     return steps * Fraction(math.ulp(max(map(abs, values))))
 
 
-def is_rounded(value: float) -> bool:
+def has_excess_digits(value: float) -> bool:
     """Return whether a float has more than `DIGITS` digits, which suggests accumulated rounding error."""
     return isinstance(value, float) and float(f"{value:.{DIGITS}g}") != value
 

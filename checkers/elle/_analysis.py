@@ -218,7 +218,9 @@ def _should_infer_write_order(options: Options, count: int) -> bool:
     return (
         count <= orders.TRANSACTIONS_MAX
         or not methods.isdisjoint(("order", "other models"))
-        or not consistency.forbidden_anomalies((), options.anomalies).isdisjoint(cycles.inferable_anomalies())
+        or not consistency.forbidden_anomalies((), options.anomalies).isdisjoint(
+            cycles.list_anomalies_needing_write_order()
+        )
     )
 
 
@@ -258,7 +260,7 @@ def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) 
         ]
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
     if history.is_inference_incomplete or suspect.is_inference_incomplete:
-        unsure += [name for name in cycles.inferable_anomalies() if name not in unsure]
+        unsure += [name for name in cycles.list_anomalies_needing_write_order() if name not in unsure]
     return _CycleSearchResult(found, unsure, highest, suspicion is None and history.explained, details)
 
 

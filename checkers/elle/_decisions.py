@@ -89,13 +89,13 @@ class DirectDecisions:
             return HOLDS  # a single model already reports the problem
         if broken := guarantees.find_violations(self.history, promised):
             return Decision(broken, "")
-        stronger = guarantees.implying_model(promised)
+        stronger = guarantees.find_model_implying_guarantees(promised)
         of_transactions = any(those and model not in promised for model, those in implied.items())
         if not stronger or (of_transactions and self.check_model(stronger) == HOLDS):
             return HOLDS
         decision = Decision(*guarantees.check_across_keys(self.history, promised))
         if of_transactions and decision == HOLDS:  # it holds only for the individual operations
-            return Decision({}, guarantees.explain_undecided(promised))
+            return Decision({}, guarantees.explain_undecided_guarantees(promised))
         return decision
 
     def _check_session_guarantee(self, model: str) -> Decision:

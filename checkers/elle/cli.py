@@ -299,7 +299,7 @@ def _require_file_format(file: str, wanted: str) -> None:
     if not path.is_file():  # a pipe cannot be read twice
         return
     with files.open_unpacked(path) as opened:
-        head = files.as_utf8(path, opened.read(1 << 16), is_whole=False)
+        head = files.convert_to_utf8(path, opened.read(1 << 16), is_whole=False)
     is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
     is_json = formats.detect(head, formats.ReadOptions()).name == "json"
     if not is_empty and is_json != (wanted == "json"):

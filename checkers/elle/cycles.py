@@ -87,7 +87,7 @@ def anomaly_name(family: str, level: int) -> str:
     return family + item + LEVELS[level]
 
 
-def inferable_anomalies() -> list[str]:
+def list_anomalies_needing_write_order() -> list[str]:
     """Return the names of the cycle anomalies whose detection can depend on inferring the order of writes."""
     return [anomaly_name(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))]
 
@@ -129,10 +129,10 @@ class Cycles:
 
 
 def is_acyclic(graph: Graph) -> bool:
-    return not len(transactions_on_cycles(graph))
+    return not len(find_transactions_on_cycles(graph))
 
 
-def transactions_on_cycles(graph: Graph) -> NDArray[np.int64]:
+def find_transactions_on_cycles(graph: Graph) -> NDArray[np.int64]:
     """Return the transactions that lie on a cycle."""
     first, to, how = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, count = _graph.strongly_connected_components(first, to, how, ALLOWED["G2"])
@@ -378,6 +378,6 @@ around = normalize_cycle
 # Earlier names.
 EASY = EASY_EFFORT_MAX
 type_of = anomaly_name
-inferable = inferable_anomalies
-members = transactions_on_cycles
+inferable = list_anomalies_needing_write_order
+members = find_transactions_on_cycles
 find = find_cycles

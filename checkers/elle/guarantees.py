@@ -108,7 +108,7 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
     return {anomaly: cases} if (cases := _explain_constraint_cycles(transactions, edges, anomaly)) else {}
 
 
-def implying_model(models: Collection[str]) -> str:
+def find_model_implying_guarantees(models: Collection[str]) -> str:
     """Return a consistency model, "PRAM" or "causal", that implies all the session guarantees in `models`.
 
     A mix of guarantees about reads and guarantees about writes also relates operations on different keys, and
@@ -122,13 +122,13 @@ def implying_model(models: Collection[str]) -> str:
 def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
     """Check that the session guarantees in `models` also hold between operations on different keys.
 
-    Each read and write is treated as its own transaction, and checked against the model that `implying_model`
-    returns. Return (violations, doubt). `violations` has examples by anomaly name. `doubt` says why the check
-    was inconclusive, and is "" if it was conclusive.
+    Each read and write is treated as its own transaction, and checked against the model that
+    `find_model_implying_guarantees` returns. Return (violations, doubt). `violations` has examples by anomaly
+    name. `doubt` says why the check was inconclusive, and is "" if it was conclusive.
     """
     from splitbrain.checkers.elle import visibility
 
-    model = implying_model(models)
+    model = find_model_implying_guarantees(models)
     transactions = history.transactions
     of = transactions.writers
     columns = {name: getattr(transactions, name)[of] for name in ("invoke", "complete", "process")}
@@ -143,15 +143,15 @@ def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[s
         return {}, str(error)
     if not found or OF_PRAM.issubset(models):
         return found, ""
-    return {}, explain_undecided(models)
+    return {}, explain_undecided_guarantees(models)
 
 
-def explain_undecided(models: Collection[str]) -> str:
+def explain_undecided_guarantees(models: Collection[str]) -> str:
     """Return the message that these session guarantees hold for each key, but could not be decided across
     keys."""
     return (
         f"one order of versions keeps {', '.join(models)}; "
-        f"across keys only {implying_model(models)} would prove "
+        f"across keys only {find_model_implying_guarantees(models)} would prove "
         "that, and it does not hold"
     )
 
@@ -321,6 +321,6 @@ def _decode_value(transactions: Transactions, micro: int) -> Any:
 
 # Earlier names.
 find = find_violations
-stronger = implying_model
+stronger = find_model_implying_guarantees
 across_keys = check_across_keys
-unproven = explain_undecided
+unproven = explain_undecided_guarantees

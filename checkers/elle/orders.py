@@ -183,7 +183,7 @@ def _find_unavoidable_cycles(
 def _prove_every_write_order_cyclic(
     turn: NDArray[np.int64], history: History, family: str, level: int
 ) -> tuple[ConditionalCycle, ...]:
-    return refute_all_orders(
+    return refute_all_write_orders(
         history.graph(level), family, level, _sort_writes_by_guessed_order(turn, history)
     )
 
@@ -198,7 +198,7 @@ def _sort_writes_by_guessed_order(turn: NDArray[np.int64], history: History) -> 
     ]
 
 
-def refute_all_orders(
+def refute_all_write_orders(
     graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]]
 ) -> tuple[ConditionalCycle, ...]:
     """Try to prove that every order of the writes causes a cycle of the type `family`, such as "G2".
@@ -580,5 +580,5 @@ by_key = group_writes_by_key
 Supposition = AssumedOrder
 Wrong = ConditionalCycle
 find = find_anomalies
-refute = refute_all_orders
+refute = refute_all_write_orders
 settle = find_acyclic_order

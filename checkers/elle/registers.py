@@ -127,7 +127,7 @@ class RwRegister:
         self.guides[level] = inference.graph
         self._record_if_inference_incomplete(inference)
         chosen = np.zeros(len(self.transactions), np.bool_)
-        chosen[cycles.transactions_on_cycles(inference.graph)] = True
+        chosen[cycles.find_transactions_on_cycles(inference.graph)] = True
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
@@ -137,7 +137,7 @@ class RwRegister:
             history = RwRegister.from_transactions(self.transactions.select(chosen))
             closer = Inference(history, level)
             closer.infer_to_fixed_point(SERIALIZABLE)
-            if len(cycles.transactions_on_cycles(closer.graph)):
+            if len(cycles.find_transactions_on_cycles(closer.graph)):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 

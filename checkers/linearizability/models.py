@@ -29,7 +29,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
-from splitbrain.checkers._common.decimals import is_number, is_rounded, to_exact_number
+from splitbrain.checkers._common.decimals import has_excess_digits, is_number, to_exact_number
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import History
 
@@ -318,7 +318,7 @@ class Counter(Model):
             if call.f == "read":
                 return IMPOSSIBLE
             raise ModelFailed(f"add takes a number, not {number!r}"[:200])
-        if is_rounded(number):
+        if has_excess_digits(number):
             raise ModelFailed(f"{number} looks like a sum that a machine has rounded: count whole numbers")
         if call.f == "read":
             return state if to_exact_number(number) == state else IMPOSSIBLE

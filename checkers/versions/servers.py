@@ -7,7 +7,7 @@ Verifies
       value that the same server returned earlier.
     Concurrent reads are not ordered. A killed server may lose what it had applied, so each restart begins a
     new session. Nothing is checked while servers may restart without an event in the history
-    (`harness.faults.timeline.Restarts`).
+    (`harness.faults.timeline.RestartIndex`).
 
 Does not verify
     freshness, or monotonicity for a client that moves to another server. Concurrent writes are ordered only
@@ -39,7 +39,7 @@ from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
 from splitbrain.checkers.versions._versions import Versions, infer_versions
-from splitbrain.harness.faults.timeline import Restarts
+from splitbrain.harness.faults.timeline import RestartIndex
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -136,7 +136,7 @@ class Incarnations:
         `nodes` are the servers that answer reads from their own state.
         """
         self._nodes = nodes
-        self._restarts = Restarts(history)
+        self._restarts = RestartIndex(history)
 
     def find_incarnation(self, node: str | None, event: int) -> tuple[str, int] | None:
         """Return the node's incarnation at the event, or None if the node is not tracked or may be

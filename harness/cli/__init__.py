@@ -135,7 +135,7 @@ def _run_test_command(words: Sequence[str]) -> int:
     from splitbrain.harness import options as run_options
     from splitbrain.harness.options import rerun
 
-    code = pytest.main([*rerun.isolated_pytest_arguments(), *words])
+    code = pytest.main([*rerun.build_isolated_pytest_arguments(), *words])
     if code == pytest.ExitCode.USAGE_ERROR:
         for word in words:
             name = word.partition("=")[0]

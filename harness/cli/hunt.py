@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.cli import night
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.options import WrongOption, add_options, get_option_value, list_non_defaults
+from splitbrain.harness.options import WrongOption, add_options, get_option_value, list_non_default_arguments
 from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import make_printable
 
@@ -56,14 +56,22 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.trust import TrustRequired
-    from splitbrain.harness.workers.dask import NoCluster
+    from splitbrain.harness.workers.dask import DaskClusterUnavailable
     from splitbrain.harness.worlds import SetupError
 
     root = Path(get_option_value(options, "store"))
     try:
         machines = night.choose_machines(options)
         writer, space = _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
-    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, TrustRequired, SetupError) as error:
+    except (
+        PlanError,
+        StoreError,
+        DaskClusterUnavailable,
+        WrongOption,
+        UnknownName,
+        TrustRequired,
+        SetupError,
+    ) as error:
         return _print_error(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
     with closing(writer):
@@ -71,7 +79,11 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
 
 
 def _list_options_for_every_trial(options: argparse.Namespace) -> list[str]:
-    return [word for word in list_non_defaults(options, "hunt") if not word.startswith(_HUNT_OPTION_PREFIXES)]
+    return [
+        word
+        for word in list_non_default_arguments(options, "hunt")
+        if not word.startswith(_HUNT_OPTION_PREFIXES)
+    ]
 
 
 def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
@@ -97,7 +109,9 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
     from splitbrain.harness.store import night as record
 
     if given := [
-        word for word in list_non_defaults(options, "hunt") if not word.startswith(("--store=", "--budget="))
+        word
+        for word in list_non_default_arguments(options, "hunt")
+        if not word.startswith(("--store=", "--budget="))
     ]:
         raise plan.PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
     directory = next(filter(record.is_hunt, record.list_nights(root)), None)

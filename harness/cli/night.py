@@ -74,14 +74,14 @@ def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "on
 
 
 def choose_machines(options: argparse.Namespace) -> Machines:
-    """Return the machines that `--on` and `--jobs` choose. Raises PlanError, NoCluster."""
+    """Return the machines that `--on` and `--jobs` choose. Raises PlanError, DaskClusterUnavailable."""
     from splitbrain.harness.night.dask import Cluster
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.night.process import ThisMachine
+    from splitbrain.harness.night.process import FixedLocalPool
 
     if options.on is not None and options.jobs is not None:
         raise PlanError("--jobs: with --on, the number of runs at a time is that of the worker threads")
-    return ThisMachine(options.jobs) if options.on is None else Cluster(options.on)
+    return FixedLocalPool(options.jobs) if options.on is None else Cluster(options.on)
 
 
 def _run_night_command(options: argparse.Namespace) -> int:
@@ -92,7 +92,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.store import night as record
     from splitbrain.harness.trust import TrustRequired
-    from splitbrain.harness.workers.dask import NoCluster
+    from splitbrain.harness.workers.dask import DaskClusterUnavailable
 
     root = Path(get_option_value(options, "store"))
     try:
@@ -117,7 +117,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
         except BaseException:
             writer.close()
             raise
-    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, TrustRequired) as error:
+    except (PlanError, StoreError, DaskClusterUnavailable, WrongOption, UnknownName, TrustRequired) as error:
         return _print_error(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, interrupt_on_sigterm)
     try:

@@ -24,7 +24,7 @@ from splitbrain.harness.options import (
     add_limit_option,
     add_options,
     get_option_value,
-    list_non_defaults,
+    list_non_default_arguments,
     validate,
 )
 from splitbrain.harness.options.numbers import parse_count
@@ -202,7 +202,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
     from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals, parse_seeds, sweep
     from splitbrain.harness.store import EXIT_CODES
-    from splitbrain.harness.workers.dask import NoCluster
+    from splitbrain.harness.workers.dask import DaskClusterUnavailable
     from splitbrain.nemesis import NemesisError
 
     try:
@@ -243,7 +243,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
                 on_seed=print_seed_progress,
                 tally=tally,
             )
-        except NoCluster as error:
+        except DaskClusterUnavailable as error:
             return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
         except KeyboardInterrupt:
             interrupted = True
@@ -340,7 +340,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
                 return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
             path = Path(f"{make_file_stem(plan.workloads[0])}-{options.scenario}.json")
-        elif given := [*options.given, *list_non_defaults(options, "shrink")]:
+        elif given := [*options.given, *list_non_default_arguments(options, "shrink")]:
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
             scenario = read(path)

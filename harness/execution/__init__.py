@@ -24,7 +24,7 @@ from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, lock_unles
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
-from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder, Progress, show_compilation
 from splitbrain.harness.run.recorder import UnwritableHistory
@@ -150,7 +150,7 @@ def _run_with_progress(
 
     try:
         with progress.show():
-            problems = run_in(
+            problems = run_synchronously(
                 test,
                 world,
                 directory,
@@ -194,6 +194,6 @@ def _write_scenario(
     """Write the run as a scenario, which can be replayed and shrunk."""
     from splitbrain.harness.simulation import scenario
 
-    shown = scenario.failure_signature(results, test.nemesis.safety_only)
+    shown = scenario.compute_failure_signature(results, test.nemesis.safety_only)
     recorded = scenario.record_scenario(record, test, history, phases, world, shown)
     (directory / "scenario.json").write_bytes(scenario.encode(recorded))

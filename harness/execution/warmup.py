@@ -100,7 +100,7 @@ def _main(workloads: Sequence[str]) -> None:
     if sys.platform == "linux":
         from splitbrain.harness.worlds import linux
 
-        linux.continue_without_parent()  # a stopped process would not see its input close
+        linux.resume_when_parent_exits()  # a stopped process would not see its input close
     if hasattr(os, "SCHED_IDLE"):
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     elif hasattr(os, "nice"):
@@ -148,7 +148,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
     from splitbrain.harness.assembly import build_checkers, build_test
     from splitbrain.harness.history import History
     from splitbrain.harness.run.checking import check_and_write_results
-    from splitbrain.harness.run.loop import run_in
+    from splitbrain.harness.run.loop import run_synchronously
     from splitbrain.harness.run.progress import PhaseRecorder
     from splitbrain.harness.simulation.sweep import Plan
 
@@ -165,7 +165,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         store.write_test(directory, record)
-        problems = run_in(test, registry.create_world(record.world), directory, PhaseRecorder())
+        problems = run_synchronously(test, registry.create_world(record.world), directory, PhaseRecorder())
         history = History.read(directory / "history.jsonl", keep=True)
         check_and_write_results(directory, history, build_checkers(test), problems)
 

@@ -423,7 +423,7 @@ def find_first_non_link_fault(history: History) -> Op | None:
     return None
 
 
-class Restarts:
+class RestartIndex:
     """An index of node restarts. It tells whether a node may have restarted between two events of a
     history."""
 

@@ -100,7 +100,7 @@ class GzipReader(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         chunk = self._content.read(min(len(buffer), _CHUNK_BYTES))
         self._size += len(chunk)
-        limits.check_unpacked(self._size, self._packed.count, self._place)
+        limits.check_decompressed_size(self._size, self._packed.count, self._place)
         buffer[: len(chunk)] = chunk
         return len(chunk)
 
@@ -235,7 +235,7 @@ def read_unpacked(path: Path) -> bytes:
     return path.read_bytes()
 
 
-def as_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
+def convert_to_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
     """Convert a file's content to UTF-8 without byte-order marks, and with LF or CRLF line ends.
 
     The input may also be UTF-16 or UTF-32. Raises BrokenHistory for archives and damaged text.

@@ -111,7 +111,7 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
         history = native.read_file(path, data, options)
         if history is not None:
             return history
-    records = _parse_records(path, files.as_utf8(path, data), options)
+    records = _parse_records(path, files.convert_to_utf8(path, data), options)
     del data
     return events.build_history(records, options)
 

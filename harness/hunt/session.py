@@ -15,7 +15,7 @@ from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import AdaptiveLocalPool
-from splitbrain.harness.night.process import Machines, ThisMachine
+from splitbrain.harness.night.process import FixedLocalPool, Machines
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.store.night import HuntRecord, NightRecord, PlanRecord, RecordWriter
 
@@ -47,7 +47,7 @@ def run(
     assert hunt is not None
     hunt.features, hunt.events, hunt.left_out = space.features, dict(space.events), dict(space.left_out)
     with ExitStack() as stack:
-        if isinstance(machines, ThisMachine):
+        if isinstance(machines, FixedLocalPool):
             machines = stack.enter_context(closing(AdaptiveLocalPool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, say)

@@ -101,7 +101,7 @@ def _build_calendar_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str
 
 
 @dataclass(frozen=True, slots=True)
-class Trend:
+class Sparkline:
     """The sparkline of one metric."""
 
     line: MetricSeries
@@ -115,14 +115,16 @@ class Trend:
 WIDTH, HEIGHT = 96, 26
 
 
-def _draw_trends(lines: Mapping[Key, Sequence[MetricSeries]]) -> Iterator[tuple[Key, Mapping[str, Trend]]]:
+def _draw_trends(
+    lines: Mapping[Key, Sequence[MetricSeries]],
+) -> Iterator[tuple[Key, Mapping[str, Sparkline]]]:
     for key, mine in sorted(lines.items()):
         drawn = {line.figure: _draw_sparkline(line) for line in mine if line.last is not None}
         if drawn:
             yield key, drawn
 
 
-def _draw_sparkline(line: MetricSeries) -> Trend:
+def _draw_sparkline(line: MetricSeries) -> Sparkline:
     """Return the sparkline of a metric, scaled from 0 to its maximum, with the nights evenly spaced."""
     assert line.last is not None
     high = max(value for value in line.values if value is not None) or 1.0
@@ -138,7 +140,7 @@ def _draw_sparkline(line: MetricSeries) -> Trend:
             segments.append([])
         else:
             segments[-1].append(to_coordinates(place, value))
-    return Trend(
+    return Sparkline(
         line,
         [" ".join(f"{x},{y}" for x, y in some) for some in segments if len(some) > 1],
         to_coordinates(len(line.values) - 1, line.last),

@@ -294,7 +294,7 @@ def format_tested_versions(night: Night) -> str:
     return ", ".join(dict.fromkeys(format_system_version(run) for run in night.runs))
 
 
-def check_command(view: NightView, one: UncheckedRun) -> str:
+def format_check_command(view: NightView, one: UncheckedRun) -> str:
     """Return the `splitbrain check` command line for a run that has no verdict yet."""
     return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.night.fork_server import ForkServer
-from splitbrain.harness.night.process import Process, ThisMachine
+from splitbrain.harness.night.process import FixedLocalPool, Process
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.workers import capacity, load
 
@@ -40,8 +40,8 @@ class AdaptiveLocalPool:
         load."""
         self._workloads = workloads
         self._is_fixed = jobs is not None
-        self._least = ThisMachine(jobs).count_slots()
-        self._cores = capacity.usable_cores()
+        self._least = FixedLocalPool(jobs).count_slots()
+        self._cores = capacity.count_usable_cores()
         self._workers: list[Process] = []
         self._samples = deque([load.sample_cpu_counters()])
         self._last_start = -math.inf

@@ -49,7 +49,10 @@ class Cluster:
     """The workers of a Dask cluster. Implements `harness.night.process.Machines`."""
 
     def __init__(self, address: str) -> None:
-        """Connect to the Dask scheduler at `address`. Raises `harness.workers.dask.NoCluster`."""
+        """Connect to the Dask scheduler at `address`.
+
+        Raises `harness.workers.dask.DaskClusterUnavailable`.
+        """
         self._client = dask.connect(address)
 
     def count_slots(self) -> int:

@@ -49,7 +49,7 @@ from splitbrain.harness.options import (
     Options,
     WrongOption,
     get_option_value,
-    list_non_defaults,
+    list_non_default_arguments,
     list_option_names,
     parse_options,
     resolve,
@@ -301,7 +301,7 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
             ):
                 options = parse_options([*itertools.chain(*words), *given], "hunt")
                 resolve.choose_world(options)
-                hunts.append(PlannedHunt(number, list_non_defaults(options, "hunt"), budget, trials))
+                hunts.append(PlannedHunt(number, list_non_default_arguments(options, "hunt"), budget, trials))
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
     return hunts
@@ -356,7 +356,11 @@ def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> E
         world=get_option_value(options, "world"),
         workload=workload,
         nemesis=nemesis,
-        options=[word for word in list_non_defaults(options, "plan") if not word.startswith(_FIELD_PREFIXES)],
+        options=[
+            word
+            for word in list_non_default_arguments(options, "plan")
+            if not word.startswith(_FIELD_PREFIXES)
+        ],
         seed=seed,
         seeds=seeds,
     )
@@ -410,4 +414,4 @@ def _check_nemesis(options: Options) -> None:
 
 def list_overrides(options: Options) -> list[str]:
     """Return the options of the command line that apply to every run of a night."""
-    return list_non_defaults(options, "plan")
+    return list_non_default_arguments(options, "plan")

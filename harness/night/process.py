@@ -65,14 +65,15 @@ class Machines(Protocol):
         ...
 
 
-class ThisMachine:
+class FixedLocalPool:
     """The local machine as a pool that runs a fixed number of plan entries at once. Implements `Machines`."""
 
     def __init__(self, jobs: int | None = None) -> None:
         """Allow `jobs` entries at a time; by default one for each core, if there is enough memory."""
         self.jobs = jobs
         self._room = jobs or max(
-            1, min(capacity.usable_cores(), int(capacity.read_available_memory_bytes() // _MEMORY_BYTES))
+            1,
+            min(capacity.count_usable_cores(), int(capacity.read_available_memory_bytes() // _MEMORY_BYTES)),
         )
 
     def count_slots(self) -> int:

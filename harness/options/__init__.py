@@ -409,7 +409,7 @@ def get_option_value(options: Options, name: str) -> Any:
     return getattr(options, _BY_DESTINATION[_to_attribute_name(name)].destination, None)
 
 
-def list_non_defaults(options: Options, command: Command = "test") -> list[str]:
+def list_non_default_arguments(options: Options, command: Command = "test") -> list[str]:
     """Return the options of `command` that differ from their defaults, as command-line words."""
     return [
         word

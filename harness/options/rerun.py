@@ -54,7 +54,7 @@ def spec_to_arguments(spec: Spec) -> list[str]:
     return found
 
 
-def isolated_pytest_arguments() -> list[str]:
+def build_isolated_pytest_arguments() -> list[str]:
     """Return the pytest arguments that run this suite and ignore the project in the current directory."""
     harness = Path(__file__).parents[1]
     return [
@@ -75,7 +75,7 @@ def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> li
     With `load_plugin`, add `-p splitbrain.harness.plugin`, so that pytest accepts those options if they are
     appended.
     """
-    ours = isolated_pytest_arguments()
+    ours = build_isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:
         return [*build_command_prefix(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []

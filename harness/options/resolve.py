@@ -82,7 +82,7 @@ def find_named_hosts(options: Options) -> Sequence[str] | None:
     return chosen.places() if isinstance(chosen, ConfigurableWorld) else None
 
 
-def is_adopting(options: Options) -> bool:
+def is_using_running_cluster(options: Options) -> bool:
     """Return whether the options name nodes on which the system already runs."""
     from splitbrain.harness.worlds import AdoptingWorld
 
@@ -96,19 +96,19 @@ def list_node_names(options: Options) -> list[str]:
     Without `--nodes`, there is one node for each host or container that the options list. Raises SetupError
     if those cannot be divided evenly among the datacenters.
     """
-    from splitbrain.harness.store.spec import node_names
+    from splitbrain.harness.store.spec import generate_node_names
     from splitbrain.harness.worlds import SetupError
 
     there, datacenters = find_named_hosts(options), get_option_value(options, "datacenters")
     if (number := get_option_value(options, "nodes")) is not None:
-        return node_names(number * datacenters, datacenters)
+        return generate_node_names(number * datacenters, datacenters)
     if there is None:
-        return node_names(get_default_node_count(datacenters) * datacenters, datacenters)
+        return generate_node_names(get_default_node_count(datacenters) * datacenters, datacenters)
     if len(there) % datacenters:
         raise SetupError(
             f"--datacenters={datacenters}: {len(there)} nodes cannot be divided evenly among them"
         )
-    return node_names(len(there), datacenters)
+    return generate_node_names(len(there), datacenters)
 
 
 def build_spec_fields(options: Options) -> dict[str, Any]:
@@ -160,6 +160,6 @@ def build_test_record(options: Options, workload: str, nemesis: str) -> TestReco
         assembly.new_test_record(described),
         started=format_current_time(),
         command=rerun.build_rerun_command(described, getattr(options, rerun.TYPED, None)),
-        adopted=is_adopting(options),
+        adopted=is_using_running_cluster(options),
         **capabilities,
     )

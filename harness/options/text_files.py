@@ -22,7 +22,7 @@ def read_text(path: Path, size: Limit) -> str:
         data = file.read(size.value + 1)
     size.check(len(data), path)  # a pipe has no size until it is read
     try:
-        return files.decode_text(path, files.as_utf8(path, data)).replace("\r\n", "\n")
+        return files.decode_text(path, files.convert_to_utf8(path, data)).replace("\r\n", "\n")
     except BrokenHistory as error:
         raise UnsupportedEncoding(
             f"{path}:{error.line}: not UTF-8 or UTF-16 text: save the file as UTF-8"

@@ -179,7 +179,7 @@ def _check_world_options(options: Options) -> None:
     for option in TABLE:
         if option.world and get_option_value(options, option.name) is not None and option.name not in taken:
             raise WrongOption(f"--{option.name}: the {chosen.name} world does not use this option")
-    if resolve.is_adopting(options) and get_option_value(options, "agent") is not None:
+    if resolve.is_using_running_cluster(options) and get_option_value(options, "agent") is not None:
         raise WrongOption("--agent: the nodes run a system already, and nothing else is started there")
     there, wanted = resolve.find_named_hosts(options), get_option_value(options, "nodes")
     if (

@@ -76,7 +76,7 @@ def unpack(page: Path, directory: Path) -> None:
             size = 0
             for count, entry in enumerate(archive):
                 size += entry.size
-                limits.check_unpacked(size, len(packed), page)  # before any of it reaches the disk
+                limits.check_decompressed_size(size, len(packed), page)  # before any of it reaches the disk
                 if count >= _ENTRIES_MAX:
                     raise NoEmbeddedRun("its embedded run is damaged: it has more files than a run")
                 data = archive.extractfile(entry) if entry.isfile() else None

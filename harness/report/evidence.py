@@ -18,9 +18,9 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.report.formatting import (
+    explain_unsuccessful_outcome,
     format_duration,
     format_operation,
-    format_outcome_hint,
     format_value,
 )
 from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
@@ -236,6 +236,6 @@ def _format_bar_tooltip(history: History, place: int) -> str:
     invoke = history.ops[int(columns.invoke[place])]
     end = history.ops[complete] if complete >= 0 else None
     until = f" to {end.time / 1e9:.6f} s" if end is not None else ""
-    hint = format_outcome_hint(outcome, end.error if end is not None else None)
+    hint = explain_unsuccessful_outcome(outcome, end.error if end is not None else None)
     did = f"{_format_row_label(history, place)}: {format_operation(invoke, end, outcome)}"
     return f"{did}, {invoke.time / 1e9:.6f} s{until}{f' ({hint})' if hint else ''}"

@@ -221,7 +221,7 @@ def format_outcome(outcome: int) -> str:
     return _OUTCOMES[outcome]
 
 
-def format_outcome_hint(outcome: int, error: str | None) -> str:
+def explain_unsuccessful_outcome(outcome: int, error: str | None) -> str:
     """Explain why an operation did not succeed, as in "info: timeout". Return "" if it succeeded."""
     if outcome == OK:
         return ""

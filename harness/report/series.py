@@ -15,9 +15,9 @@ from splitbrain.harness.faults.timeline import CHECK_OFFSETS, get_effect_time_ns
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.report.formatting import (
     describe_fault_effect,
+    explain_unsuccessful_outcome,
     format_duration,
     format_operation,
-    format_outcome_hint,
 )
 from splitbrain.harness.store import MarkRecord, TestRecord
 
@@ -80,7 +80,7 @@ class Rates:
 
 
 @dataclass(frozen=True, slots=True)
-class Latencies:
+class LatencyTableRow:
     """One row of the report's latency table: the counts and latencies of one type of operation."""
 
     f: str
@@ -121,9 +121,9 @@ def build_operation_columns(history: History, test: TestRecord | None, nodes: Se
         key = "" if invoke.key is None else f" · key {str(invoke.key)[:40]}"
         text.append(format_operation(invoke, complete, outcome) + key)
         if outcome != OK:
-            hints[place] = format_outcome_hint(outcome, complete.error if complete is not None else None)[
-                :200
-            ]
+            hints[place] = explain_unsuccessful_outcome(
+                outcome, complete.error if complete is not None else None
+            )[:200]
     return Operations(
         start=start,
         end=end,
@@ -229,7 +229,7 @@ def compute_rates(history: History) -> Rates:
     )
 
 
-def build_latency_table(history: History) -> list[Latencies]:
+def build_latency_table(history: History) -> list[LatencyTableRow]:
     """Return a table row for each function, plus a total row if there are several functions."""
     columns = history.operations
     latency = (history.time[columns.complete] - history.time[columns.invoke]) / 1e9
@@ -244,7 +244,7 @@ def build_latency_table(history: History) -> list[Latencies]:
         succeeded, failed = (int((outcome == which).sum()) for which in (OK, FAIL))
         unknown = len(outcome) - succeeded - failed
         table.append(
-            Latencies(f, succeeded, failed, unknown, [format_duration(value) for value in quantiles])
+            LatencyTableRow(f, succeeded, failed, unknown, [format_duration(value) for value in quantiles])
         )
     return table
 

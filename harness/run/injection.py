@@ -25,7 +25,7 @@ from splitbrain.harness.run.leaders import LeaderPoller
 from splitbrain.harness.systems.lookups import Lookup
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.harness.worlds.instants import VirtualTime
+from splitbrain.harness.worlds.instants import VirtualTimeLoop
 
 
 class Injector:
@@ -99,7 +99,7 @@ class Injector:
             raise PartialInjectionError(str(error), self._describe_progress()) from error
         observed = {
             "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
-            "lookups": self._environment.lookups.drain_recorded(),
+            "lookups": self._environment.lookups.drain_recorded_lookups(),
             "unverified": unverified,
         }
         return {name: found for name, found in observed.items() if found}
@@ -120,7 +120,7 @@ class Injector:
         That is the steps which the operation has planned, and the queries for the leader which it has made.
         """
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
-        return {PLANNED: plans, "lookups": self._environment.lookups.drain_recorded()}
+        return {PLANNED: plans, "lookups": self._environment.lookups.drain_recorded_lookups()}
 
     def replay_leader_lookups(self, lookups: Sequence[Lookup]) -> None:
         """Replay, in the background, the queries with which the recorded run asked the nodes who the leader
@@ -129,7 +129,7 @@ class Injector:
         Outside the simulator this does nothing, because only a simulated replay depends on them.
         """
         environment = self._environment
-        if lookups and isinstance(asyncio.get_running_loop(), VirtualTime):
+        if lookups and isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
             self._repeating = asyncio.create_task(
                 environment.lookups.replay(
                     lookups, environment.system, environment.cluster, environment.options

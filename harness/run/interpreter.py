@@ -53,7 +53,7 @@ from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refu
 from splitbrain.harness.test import Client
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
-from splitbrain.harness.worlds.instants import VirtualTime, await_idle
+from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
 
 PATIENCE = 1.0
 """The seconds that a thread waits for a response, in addition to any wait that the operation itself requests.
@@ -102,7 +102,7 @@ class Interpreter:
         on_injection_failure: Callable[[str], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._virtual = self._loop if isinstance(self._loop, VirtualTime) else None
+        self._virtual = self._loop if isinstance(self._loop, VirtualTimeLoop) else None
         self._acted = {True: -1, False: -1}
         """When the nemesis (True) and the clients (False) last acted."""
         self._context = Context.initial(concurrency, seed)

@@ -116,7 +116,7 @@ async def run(
     return await _Run(test, world, directory, observer, followers, inspect, crowding).run()
 
 
-def run_in(
+def run_synchronously(
     test: Test,
     world: World,
     directory: Path,

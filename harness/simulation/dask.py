@@ -36,10 +36,10 @@ class Batch(msgspec.Struct):
     """The (workload, seed) pairs to run."""
 
 
-def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[SeedResult]:
+def run_seeds_on_cluster(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[SeedResult]:
     """Simulate each (workload, seed) pair in `work` on the Dask cluster at `address`.
 
-    Yield the results as they arrive. Raises `dask.NoCluster`.
+    Yield the results as they arrive. Raises `dask.DaskClusterUnavailable`.
     """
     client = dask.connect(address)
     try:

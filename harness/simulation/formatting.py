@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.simulation.scenario import Fault, Scenario, SimulatedRun
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.store.spec import node_names
+from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.terminal import make_printable
 
 
@@ -48,7 +48,7 @@ def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> s
 
 
 def _format_operation(scenario: Scenario, one: Invocation) -> str:
-    node = node_names(scenario.nodes, scenario.datacenters)[one.thread % scenario.nodes]
+    node = generate_node_names(scenario.nodes, scenario.datacenters)[one.thread % scenario.nodes]
     what = f"{one.f}"
     if one.key is not None:
         what += f" {one.key}"

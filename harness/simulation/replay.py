@@ -11,9 +11,9 @@ from splitbrain.harness import index, registry, store
 from splitbrain.harness.assembly import build_checkers, complete_record, write_sources
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import check_and_write_results
-from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.scenario import Scenario, encode, failure_signature
+from splitbrain.harness.simulation.scenario import Scenario, compute_failure_signature, encode
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Test
 from splitbrain.harness.trust import search_path
@@ -52,7 +52,7 @@ def replay(
 
 def compare_with_recorded(scenario: Scenario, results: Results) -> str:
     """Return a sentence that compares the results of a replay with the failure that the scenario records."""
-    recorded, shown = scenario.failure, failure_signature(results, scenario.safety_only)
+    recorded, shown = scenario.failure, compute_failure_signature(results, scenario.safety_only)
     if recorded is None:
         failed = shown is not None and results.outcome not in store.KEPT
         return "the scenario records no failure" + (f", but this run shows one ({shown})" if failed else "")
@@ -82,7 +82,7 @@ def _run_and_check(
     )
     store.write_test(directory, complete_record(record, test, world))
     write_sources(directory, test)
-    problems = run_in(test, world, directory, PhaseRecorder())
+    problems = run_synchronously(test, world, directory, PhaseRecorder())
     history = History.read(directory / "history.jsonl")
     return check_and_write_results(
         directory, history, build_checkers(test), problems, test.nemesis.safety_only

@@ -38,7 +38,7 @@ from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.run.checking import is_unknown_from_unresponsive_nodes, judge
-from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.names import make_file_stem
@@ -46,7 +46,7 @@ from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, 
 from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import list_failure_signatures
-from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
+from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems.lookups import Lookup
 from splitbrain.harness.test import Script, Test
 from splitbrain.harness.verdict import Evidence
@@ -158,7 +158,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             world=world,
             workload=self.workload,
             nemesis=self.nemesis,
-            nodes=node_names(self.nodes, self.datacenters),
+            nodes=generate_node_names(self.nodes, self.datacenters),
             rate=self.rate,
             time_limit=self.time_limit,
         )
@@ -273,7 +273,7 @@ def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
     for name in ("rate", "time_limit", "operation_timeout"):
         if not getattr(scenario, name) > 0:
             yield f"{name} is {getattr(scenario, name):g}; it must be more than 0"
-    nodes = node_names(scenario.nodes, scenario.datacenters)
+    nodes = generate_node_names(scenario.nodes, scenario.datacenters)
     functions = FUNCTIONS.get(scenario.workload)
     for number, invocation in enumerate(scenario.operations):
         if functions is not None and invocation.f not in functions:
@@ -456,7 +456,7 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
     with TemporaryDirectory(prefix="splitbrain-") as scratch:
         directory = Path(scratch)
         try:
-            problems = run_in(test, world, directory, phases)
+            problems = run_synchronously(test, world, directory, phases)
         except asyncio.CancelledError:  # Ctrl-C during setup, or a second Ctrl-C
             raise KeyboardInterrupt from None
         if any(problem.kind == "interrupted" for problem in problems):
@@ -464,11 +464,11 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
         # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
     results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
-    shown = failure_signature(results, test.nemesis.safety_only)
+    shown = compute_failure_signature(results, test.nemesis.safety_only)
     return RunResult(results, shown, record_scenario(record, test, history, phases, world, shown), history)
 
 
-def failure_signature(results: Results, safety_only: bool = False) -> str | None:
+def compute_failure_signature(results: Results, safety_only: bool = False) -> str | None:
     """Return a short name for the run's failure, such as "invalid: linearizable", or None if it did not fail.
 
     `safety_only` means that the system need not recover from the run's faults. Unanswered final reads are
@@ -494,7 +494,7 @@ def record_scenario(
 ) -> Scenario:
     """Build a scenario that repeats the operations and faults of a finished run.
 
-    `shown` is the run's `failure_signature`, which is stored as the scenario's `failure`.
+    `shown` is the run's `compute_failure_signature`, which is stored as the scenario's `failure`.
     """
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     course = PhaseTimes.from_run(phases, history)
@@ -532,5 +532,5 @@ def record_scenario(
 # The names of earlier releases.
 Played = RunResult
 Simulated = SimulatedRun
-shown_by = failure_signature
+shown_by = compute_failure_signature
 spell_out = record_scenario

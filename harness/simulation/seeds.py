@@ -18,7 +18,7 @@ from splitbrain.harness.faults.timeline import hits, is_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
-from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
+from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 """The rates that a seed chooses from, in operations per second. Low rates are cheap to simulate, and high
@@ -58,7 +58,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
             "seed": seed,
             "world": SIMULATED_WORLD,
             "workload": workload,
-            "nodes": node_names(self.nodes, self.datacenters),
+            "nodes": generate_node_names(self.nodes, self.datacenters),
             "rate": self.rate or random.choice(RATES),
             "time_limit": self.time_limit or workload_of(workload).time_limit,
             "extra": {**knobs, **self.extra},

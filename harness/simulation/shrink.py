@@ -33,7 +33,7 @@ import msgspec
 
 from splitbrain.harness.simulation.scenario import Fault, RunResult, Scenario, run_scenario
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.store.spec import node_names
+from splitbrain.harness.store.spec import generate_node_names
 
 RUNS_MAX = 1500
 """The default budget of simulated runs, which takes a few minutes."""
@@ -410,7 +410,7 @@ def _drop_nodes(state: Shrinker) -> None:
 def _generate_candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
     """Yield the scenario without each node in turn. Servers are removed in pairs, to keep their number
     odd."""
-    names = node_names(scenario.nodes)
+    names = generate_node_names(scenario.nodes)
     if scenario.servers < scenario.nodes:
         gone = [{name} for name in reversed(names[scenario.servers :])]
     else:

@@ -127,13 +127,13 @@ def sweep(
     is the address of a Dask scheduler, its workers run the seeds instead of `jobs` local processes. `on_seed`
     is called after each result.
 
-    Raises `harness.workers.dask.NoCluster` or KeyboardInterrupt. To keep the partial results in that case,
-    pass your own `SweepTotals` as `tally`.
+    Raises `harness.workers.dask.DaskClusterUnavailable` or KeyboardInterrupt. To keep the partial results in
+    that case, pass your own `SweepTotals` as `tally`.
     """
     tally = SweepTotals() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)
     with _watch_ctrl_c() as pressed:
-        for done in _run_seeds(plan, work, jobs or capacity.usable_cores(), on):
+        for done in _run_seeds(plan, work, jobs or capacity.count_usable_cores(), on):
             tally.add(done)
             if done.scenario is not None and failures is not None:
                 _save_scenario(
@@ -192,7 +192,7 @@ def _run_seeds(
         return _run_locally(plan, work, jobs)
     from splitbrain.harness.simulation import dask
 
-    return dask.run_all(on, plan, work)
+    return dask.run_seeds_on_cluster(on, plan, work)
 
 
 def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[SeedResult]:

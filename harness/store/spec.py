@@ -90,7 +90,7 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """The clocks that a clock fault changes in the ssh world."""
 
 
-def node_names(count: int, datacenters: int = 1) -> list[str]:
+def generate_node_names(count: int, datacenters: int = 1) -> list[str]:
     """Return the names of `count` nodes: "n1", "n2" and so on.
 
     With several datacenters, the first digit is the datacenter's number: "n11", "n12", ..., "n21", "n22", ...

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli.night import plan_night
-from splitbrain.harness.night.process import ThisMachine
+from splitbrain.harness.night.process import FixedLocalPool
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.options import get_option_value
 from splitbrain.harness.store import StoreError
@@ -54,7 +54,7 @@ class Night:
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
             self._record_writer = record.create(self.root, self._record)
-            self._finished = Scheduler(self._record_writer, self.root, ThisMachine()).run_entries()
+            self._finished = Scheduler(self._record_writer, self.root, FixedLocalPool()).run_entries()
         assert self._finished is not None
         while entry.key not in self._done:
             done = next(self._finished)

@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.harness.systems import Options, System, who_leads
 from splitbrain.harness.worlds import Cluster
-from splitbrain.harness.worlds.instants import VirtualTime, await_idle
+from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
 
 _OWN_INSTANT_SECONDS = 2e-9
 """The delay before a request, which gives it an instant in which no fault or client acts."""
@@ -45,7 +45,7 @@ class LeaderLookups:
         self._made: list[Lookup] = []
 
     async def find_leader(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
-        if not isinstance(asyncio.get_running_loop(), VirtualTime):
+        if not isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
             return await who_leads(system, cluster, datacenter)
         await asyncio.sleep(_OWN_INSTANT_SECONDS)
         await await_idle()
@@ -57,7 +57,7 @@ class LeaderLookups:
             self._made[place] = Lookup(began / 1e9, datacenter.nodes[0], (self._now() - began) / 1e9)
             raise
 
-    def drain_recorded(self) -> list[list[object]]:
+    def drain_recorded_lookups(self) -> list[list[object]]:
         """Remove and return the leader queries that were recorded since the last call.
 
         Each query is a list of the fields of `Lookup`: [at, node, timeout].

@@ -7,21 +7,24 @@ from typing import Any
 _CONNECT_SECONDS = 10.0
 
 
-class NoCluster(Exception):
+class DaskClusterUnavailable(Exception):
     """The Dask cluster cannot be used. The message gives the reason and the remedy."""
 
 
 def connect(address: str) -> Any:
-    """Return a `distributed.Client` for an address such as "tcp://scheduler:8786". Raises NoCluster."""
+    """Return a `distributed.Client` for an address such as "tcp://scheduler:8786".
+
+    Raises DaskClusterUnavailable.
+    """
     try:
         import distributed
     except ImportError as error:
-        raise NoCluster(f"--on={address}: needs Dask: pip install distributed") from error
+        raise DaskClusterUnavailable(f"--on={address}: needs Dask: pip install distributed") from error
     client: Any = distributed.Client
     try:
         return client(address, timeout=_CONNECT_SECONDS, set_as_default=False)
     except (OSError, ValueError) as error:
-        raise NoCluster(f"--on={address}: there is no scheduler: {error}") from error
+        raise DaskClusterUnavailable(f"--on={address}: there is no scheduler: {error}") from error
 
 
 def count_worker_threads(client: Any) -> int:

@@ -13,7 +13,7 @@ from typing import Protocol, runtime_checkable
 
 
 @runtime_checkable
-class VirtualTime(Protocol):
+class VirtualTimeLoop(Protocol):
     """An event loop whose time stands still while callbacks run."""
 
     def call_when_idle(self, callback: Callable[[], object]) -> None:
@@ -24,7 +24,7 @@ class VirtualTime(Protocol):
 async def await_idle() -> None:
     """Wait until no other callback is ready at the current instant of virtual time."""
     loop = asyncio.get_running_loop()
-    if isinstance(loop, VirtualTime):
+    if isinstance(loop, VirtualTimeLoop):
         idle = asyncio.Event()
         loop.call_when_idle(idle.set)
         await idle.wait()

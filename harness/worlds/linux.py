@@ -105,7 +105,7 @@ def die_with_parent() -> None:
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
 
 
-def continue_without_parent() -> None:
+def resume_when_parent_exits() -> None:
     """Have the kernel SIGCONT this process when the thread that started it ends."""
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGCONT))
 

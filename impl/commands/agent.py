@@ -55,7 +55,7 @@ def _run_with_system_ports(made: AgentRunner, directory: Path) -> int:
     # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 
-    from splitbrain.impl.real_ports import SystemDisk, system_ports
+    from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 
     disk = SystemDisk(directory)
     try:
@@ -63,7 +63,7 @@ def _run_with_system_ports(made: AgentRunner, directory: Path) -> int:
             # Objects that exist after the imports live as long as the agent, so the garbage collector can
             # skip them.
             gc.freeze()
-            return runner.run(made(system_ports(disk)))
+            return runner.run(made(make_system_ports(disk)))
     finally:
         disk.close()
 

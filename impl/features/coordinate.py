@@ -94,7 +94,7 @@ class GetCoordinate(Query[NodeCoordinate | None], frozen=True, tag="Coordinate.N
 
 class ListCoordinates(Query[list[NodeCoordinate]], frozen=True, tag="Coordinate.ListNodes"):
     def execute(self, store: Store) -> tuple[int, list[NodeCoordinate]]:
-        return store[PLACES].index, store[PLACES].rows_under("")
+        return store[PLACES].index, store[PLACES].list_rows_with_prefix("")
 
 
 class ListWanCoordinates(
@@ -107,7 +107,7 @@ class ListWanCoordinates(
             datacenter: [
                 NodeCoordinate(node, where) for node, where in sorted(places.items()) if where is not None
             ]
-            for datacenter, places in sorted(distances.server_coordinates(server.gossip).items())
+            for datacenter, places in sorted(distances.collect_server_coordinates(server.gossip).items())
         }
 
 

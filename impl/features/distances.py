@@ -11,7 +11,7 @@ from splitbrain.impl.features.server_tags import parse_server_tags
 from splitbrain.impl.gossip import Coordinate, Gossip
 
 
-def server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
+def collect_server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
     """Return the network coordinates of the servers in a gossip pool, by datacenter and then by node name.
 
     Servers that have left are omitted. An unknown coordinate is None.
@@ -28,7 +28,7 @@ def server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]
 def list_datacenters_by_distance(gossip: Gossip, datacenter: str) -> list[str]:
     """Return the other datacenters, sorted by the median round-trip time to their servers, then by name."""
     here, away = gossip.coordinate, {}
-    for name, places in server_coordinates(gossip).items():
+    for name, places in collect_server_coordinates(gossip).items():
         if name != datacenter:
             found = sorted(inf if one is None else here.distance_to(one) for one in places.values())
             away[name] = found[len(found) // 2]

@@ -65,7 +65,7 @@ class EventBuffer:
             return
         try:
             event = _decode(received.payload)
-            UUID(event.id)  # `event_list_index` needs a UUID
+            UUID(event.id)  # `compute_event_list_index` needs a UUID
             if received.name != PREFIX + event.name:  # ACLs authorized only the outer name
                 raise ValueError(f"its payload has the name {event.name!r}")
             if not self._matches_filters(event):
@@ -97,7 +97,7 @@ class EventBuffer:
     async def wait_for_change(
         self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
     ) -> None:
-        """Wait until the `event_list_index` of the matching events differs from `index`, for at most
+        """Wait until the `compute_event_list_index` of the matching events differs from `index`, for at most
         `timeout_ns`.
 
         An event matches if it has the given `name` (any, if that is empty), and `visible` returns true for
@@ -106,7 +106,7 @@ class EventBuffer:
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
                 while (
-                    event_list_index([one for one in self.list_by_name(name) if visible(one[1].name)])
+                    compute_event_list_index([one for one in self.list_by_name(name) if visible(one[1].name)])
                     == index
                 ):
                     await self._changed.wait()
@@ -114,7 +114,7 @@ class EventBuffer:
             pass
 
 
-def event_list_index(events: list[tuple[int, Event]]) -> int:
+def compute_event_list_index(events: list[tuple[int, Event]]) -> int:
     """Return the index that a blocking query reports for a list of events.
 
     It is a hash, not a counter: the XOR of the two halves of the last event's id, or 1 for an empty list.
@@ -185,7 +185,7 @@ async def _list_events(exchange: Exchange) -> Response:
     authority = await exchange.resolve_token()
     named = buffer.list_by_name(name)
     events = [one for one in named if authority.is_allowed(Access.READ, "event", one[1].name)]
-    index = (b"x-consul-index", b"%d" % event_list_index(events))
+    index = (b"x-consul-index", b"%d" % compute_event_list_index(events))
     return exchange.respond_with_json(
         [_event_to_json(*one) for one in events],
         index,

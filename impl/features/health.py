@@ -33,7 +33,9 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
 async def _list_node_checks(exchange: Exchange) -> Response:
     reply = await exchange.request(catalog.GetNodeContents(catalog.parse_name_from_path(exchange, "node")))
     checks = () if reply.result is None else reply.result.checks
-    return await exchange.respond_with_filtered_list(checks, catalog.check_json, *make_query_headers(reply))
+    return await exchange.respond_with_filtered_list(
+        checks, catalog.check_to_json, *make_query_headers(reply)
+    )
 
 
 async def _list_service_checks(exchange: Exchange) -> Response:
@@ -41,7 +43,7 @@ async def _list_service_checks(exchange: Exchange) -> Response:
     reply = await exchange.request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service")))
     instances = await catalog.select_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
-    return await exchange.respond_with_filtered_list(own, catalog.check_json, *make_query_headers(reply))
+    return await exchange.respond_with_filtered_list(own, catalog.check_to_json, *make_query_headers(reply))
 
 
 async def _list_checks_in_state(exchange: Exchange) -> Response:
@@ -50,7 +52,9 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
         raise HttpError(400, "Missing check state")
     reply = await exchange.request(ListChecksInState(state))
     checks = await sort_by_distance(exchange, reply.result, attrgetter("node"))
-    return await exchange.respond_with_filtered_list(checks, catalog.check_json, *make_query_headers(reply))
+    return await exchange.respond_with_filtered_list(
+        checks, catalog.check_to_json, *make_query_headers(reply)
+    )
 
 
 async def _list_instances(exchange: Exchange) -> Response:
@@ -81,7 +85,7 @@ def _instance_to_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
     return {
         "Node": catalog.node_to_json(exchange, one.node),
         "Service": catalog.service_to_json(one.service),
-        "Checks": [catalog.check_json(check) for check in one.checks],
+        "Checks": [catalog.check_to_json(check) for check in one.checks],
     }
 
 

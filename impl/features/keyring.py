@@ -86,7 +86,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
             try:
                 report = keys.decode_report(payload)
             except MalformedMessage as malformed:
-                report = keys.KeyReport(False, str(malformed))
+                report = keys.KeyringResponse(False, str(malformed))
             failed += not report.succeeded
             if report.message or not report.succeeded:
                 messages[name] = report.message

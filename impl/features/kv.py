@@ -99,11 +99,11 @@ def get(store: Store, key: str) -> tuple[int, Pair | None]:
 
 def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
     """Return the query index and the pairs whose keys start with `prefix`, sorted."""
-    pairs = store[PAIRS].rows_under(prefix)
+    pairs = store[PAIRS].list_rows_with_prefix(prefix)
     if not prefix:
         return store[PAIRS].index, pairs
     changes = map(attrgetter("modify_index"), pairs)
-    removals = map(attrgetter("index"), store[TOMBSTONES].rows_under(prefix))
+    removals = map(attrgetter("index"), store[TOMBSTONES].list_rows_with_prefix(prefix))
     return max((*changes, *removals), default=store[PAIRS].index), pairs
 
 
@@ -241,10 +241,10 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
 
     def apply(self, store: Store, index: int) -> bool:
         if len(store[LOCKS]):
-            for pair in store[PAIRS].rows_under(self.prefix):
+            for pair in store[PAIRS].list_rows_with_prefix(self.prefix):
                 _remove_from_lock_index(store, index, pair)
-        if store[PAIRS].remove_under(index, self.prefix):
-            store[TOMBSTONES].remove_under(index, self.prefix)
+        if store[PAIRS].remove_rows_with_prefix(index, self.prefix):
+            store[TOMBSTONES].remove_rows_with_prefix(index, self.prefix)
             if self.prefix:
                 store[TOMBSTONES].put(index, Tombstone(self.prefix, index))
         return True
@@ -310,7 +310,7 @@ def _remove_from_lock_index(store: Store, index: int, pair: Pair) -> None:
 
 def _release_session_keys(store: Store, index: int, session: sessions.Session) -> list[str]:
     """Release or delete the keys that an ended session had locked, and return them."""
-    keys = [lock.key for lock in store[LOCKS].rows_under(f"{session.id}\0")]
+    keys = [lock.key for lock in store[LOCKS].list_rows_with_prefix(f"{session.id}\0")]
     for key in keys:
         pair = store[PAIRS].get(key)
         assert pair is not None

@@ -139,7 +139,7 @@ def assess_server_health(server: ServerContext) -> list[Health]:
     return found
 
 
-class ServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
+class GetServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
     """A request for the health of every Raft peer, as the leader sees it."""
 
     async def execute(self, server: ServerContext) -> list[Health]:
@@ -160,7 +160,7 @@ def _map_versions_by_node_id(exchange: Exchange) -> dict[str, str]:
 async def _get_autopilot_health(exchange: Exchange) -> Response:
     """Return the servers' autopilot health, with status 429 if any is unhealthy."""
     servers, builds = (
-        (await exchange.request(ServerHealth(), at_once=True)).result,
+        (await exchange.request(GetServerHealth(), at_once=True)).result,
         _map_versions_by_node_id(exchange),
     )
     shown = [
@@ -187,7 +187,7 @@ async def _get_autopilot_health(exchange: Exchange) -> Response:
 async def _get_autopilot_state(exchange: Exchange) -> Response:
     """Return the autopilot state, with the servers keyed by id."""
     servers, builds = (
-        (await exchange.request(ServerHealth(), at_once=True)).result,
+        (await exchange.request(GetServerHealth(), at_once=True)).result,
         _map_versions_by_node_id(exchange),
     )
     shown = {
@@ -242,7 +242,7 @@ async def _transfer_leader(exchange: Exchange) -> Response:
 
 
 FEATURE = Feature(
-    queries=(ListPeers, RemovePeer, TransferLeader, ServerHealth),
+    queries=(ListPeers, RemovePeer, TransferLeader, GetServerHealth),
     routes={
         "/v1/operator/autopilot/health": Route(("GET",), _get_autopilot_health),
         "/v1/operator/autopilot/state": Route(("GET",), _get_autopilot_state),

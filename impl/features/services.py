@@ -465,7 +465,7 @@ async def _deregister_check(exchange: Exchange) -> Response:
 
 
 async def _list_checks(exchange: Exchange) -> Response:
-    shown = {id_: catalog.check_json(one) for id_, one in exchange.agent.local.checks.items()}
+    shown = {id_: catalog.check_to_json(one) for id_, one in exchange.agent.local.checks.items()}
     wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
     seen = {id_: one for id_, one in left.items() if _can_read_check(authority, one)}
@@ -555,7 +555,7 @@ def _aggregate_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, 
     return status, {
         "AggregatedStatus": status,
         "Service": _service_to_json(exchange, one),
-        "Checks": [catalog.check_json(check) for check in checks],
+        "Checks": [catalog.check_to_json(check) for check in checks],
     }
 
 

@@ -85,7 +85,7 @@ INVALIDATED_HOOKS: list[Callable[[Store, int, Session], list[str]]] = []
 
 
 def list_node_sessions(store: Store, node: str) -> list[Session]:
-    ids = (row.name for row in store[OF_NODES].rows_under(f"{node.lower()}\0"))
+    ids = (row.name for row in store[OF_NODES].list_rows_with_prefix(f"{node.lower()}\0"))
     return [one for id_ in ids if (one := store[SESSIONS].get(id_)) is not None]
 
 
@@ -190,7 +190,7 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
 
     def execute(self, store: Store) -> tuple[int, list[Session]]:
         wanted = self.node.lower()
-        found = [one for one in store[SESSIONS].rows_under("") if wanted in ("", one.node.lower())]
+        found = [one for one in store[SESSIONS].list_rows_with_prefix("") if wanted in ("", one.node.lower())]
         return store[SESSIONS].index, found
 
 

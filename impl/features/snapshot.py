@@ -139,7 +139,7 @@ class DiscardRestoreParts(Command[bool], frozen=True, tag="discard-snapshot"):
     restore: str
 
     def apply(self, store: Store, index: int) -> bool:
-        store[PARTS].remove_under(index, f"{self.restore}/")
+        store[PARTS].remove_rows_with_prefix(index, f"{self.restore}/")
         return True
 
 
@@ -164,7 +164,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
     def prepare(self, store: Store, index: int) -> Iterator[None]:
         schemas = [table.schema for table in store.tables if table.schema is not PARTS]
         ready = _PreparedState(index, {schema.name: {} for schema in schemas}, {})
-        parts = store[PARTS].rows_under(f"{self.restore}/")
+        parts = store[PARTS].list_rows_with_prefix(f"{self.restore}/")
         if len(parts) != self.parts:
             ready.failure = "it took too long, and its parts are gone: restore it again"
         else:
@@ -183,7 +183,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
             for _ in self.prepare(store, index):
                 pass
         ready, store.prepared = store.prepared, None
-        store[PARTS].remove_under(index, f"{self.restore}/")
+        store[PARTS].remove_rows_with_prefix(index, f"{self.restore}/")
         if ready.failure:
             return str(ready.failure)
         held = _list_locks_with_delay(store)
@@ -196,7 +196,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, Version(GONE, index))
         _carry_over_lock_delays_and_indexes(store, index, held, ready.lock_indexes)
-        store.mark_replaced()
+        store.mark_all_tables_replaced()
         return ""
 
 

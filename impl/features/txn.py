@@ -488,7 +488,7 @@ def _row_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
         return {"Service": catalog.service_to_json(found.service)}
     assert found.check is not None
     tags = found.check.service_tags or None
-    return {"Check": {**catalog.check_json(found.check), "ServiceTags": tags}}
+    return {"Check": {**catalog.check_to_json(found.check), "ServiceTags": tags}}
 
 
 def _make_parse_error(why: object) -> HttpError:

@@ -26,7 +26,7 @@ KEYS_PER_RESPONSE_MAX = 14
 
 
 @dataclass(frozen=True, slots=True)
-class KeyReport:
+class KeyringResponse:
     """One agent's response to a keyring query."""
 
     succeeded: bool
@@ -48,7 +48,7 @@ def decode_request(payload: bytes) -> bytes:
     return FieldReader("key request", wire.unpack(payload[1:])).read_bytes("Key", wire.PACKET_BYTES_MAX)
 
 
-def encode_report(report: KeyReport) -> bytes:
+def encode_report(report: KeyringResponse) -> bytes:
     fields = {
         "Result": report.succeeded,
         "Message": report.message,
@@ -58,7 +58,7 @@ def encode_report(report: KeyReport) -> bytes:
     return _RESPONSE + wire.pack(fields)
 
 
-def decode_report(payload: bytes) -> KeyReport:
+def decode_report(payload: bytes) -> KeyringResponse:
     """Decode the response to a keyring query. Raises MalformedMessage."""
     if payload[:1] != _RESPONSE:
         raise MalformedMessage("the payload is not a key response")
@@ -67,16 +67,16 @@ def decode_report(payload: bytes) -> KeyReport:
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):
         raise fields.make_error("Keys", "is not an array of keys")
     names = tuple(key.decode() for key in keys)
-    return KeyReport(
+    return KeyringResponse(
         fields.read_boolean("Result"), fields.read_text("Message"), names, fields.read_text("PrimaryKey")
     )
 
 
-def list_keys(keyring: Keyring) -> KeyReport:
+def list_keys(keyring: Keyring) -> KeyringResponse:
     """Return this agent's response to a query for its installed keys. It lists at most
     `KEYS_PER_RESPONSE_MAX` of them."""
     keys = [b64encode(key).decode() for key in keyring.keys]
     message = ""
     if len(keys) > KEYS_PER_RESPONSE_MAX:
         message = f"truncated key list response, showing first {KEYS_PER_RESPONSE_MAX} of {len(keys)} keys"
-    return KeyReport(True, message, tuple(keys[:KEYS_PER_RESPONSE_MAX]), keys[0])
+    return KeyringResponse(True, message, tuple(keys[:KEYS_PER_RESPONSE_MAX]), keys[0])

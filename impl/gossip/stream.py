@@ -18,7 +18,7 @@ from .errors import MalformedMessage
 from .wire import FieldReader, Kind
 
 
-def encode_user(payload: bytes) -> bytes:
+def encode_user_message(payload: bytes) -> bytes:
     """Encode a user message for a stream, with a header that gives its length."""
     return bytes((Kind.USER,)) + wire.pack({"UserMsgLen": len(payload)}) + payload
 

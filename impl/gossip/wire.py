@@ -190,7 +190,7 @@ StreamMessage = PushPull | Ping | Ack | User | ErrorReply
 def encode(message: PacketMessage | StreamMessage) -> bytes:
     """Encode one message, without the compound or checksum header that `encode_packet` adds.
 
-    A `User` message is encoded for a datagram. `stream.encode_user` encodes one for a TCP stream.
+    A `User` message is encoded for a datagram. `stream.encode_user_message` encodes one for a TCP stream.
     """
     match message:
         case Ping():

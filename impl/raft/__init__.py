@@ -67,7 +67,7 @@ from splitbrain.impl.raft.messages import (
     decode_message,
     encode_message,
 )
-from splitbrain.impl.raft.types import NEVER_NS, Config, Effects, HardState, Restored, Role
+from splitbrain.impl.raft.types import NEVER_NS, Config, Effects, HardState, RestoredState, Role
 
 __all__ = [
     "NEVER_NS",
@@ -98,7 +98,7 @@ __all__ = [
     "RemoveServer",
     "RequestPreVote",
     "RequestVote",
-    "Restored",
+    "RestoredState",
     "Role",
     "Server",
     "ServerId",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.impl.raft.messages import InstallSnapshot
 
 
-class SnapshotAssembly:
+class SnapshotAssembler:
     """A follower's buffer that collects the chunks of the newest snapshot that it is receiving.
 
     A snapshot is identified by its leader's term and its index. Two leaders' snapshots at the same index may

@@ -54,7 +54,7 @@ from splitbrain.impl.raft.types import (
     Config,
     Effects,
     HardState,
-    Restored,
+    RestoredState,
 )
 
 
@@ -66,7 +66,7 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
         self,
         id: ServerId,  # noqa: A002
         config: Config,
-        restored: Restored,
+        restored: RestoredState,
         random: Random,
         now_ns: int,
     ) -> None:

@@ -48,7 +48,7 @@ class ReconfigurationMixin(ReplicationMixin):
         return self._append_configuration(apply_change(self.configuration, change))
 
     @property
-    def is_configuration_forced(self) -> bool:
+    def is_configuration_from_recovery(self) -> bool:
         """Whether the current configuration comes from an operator's recovery and is not in the log yet."""
         return self._configurations.is_from_recovery
 

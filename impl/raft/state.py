@@ -21,14 +21,14 @@ from types import MappingProxyType
 
 import msgspec
 
-from splitbrain.impl.raft.assembly import SnapshotAssembly
+from splitbrain.impl.raft.assembly import SnapshotAssembler
 from splitbrain.impl.raft.errors import InvariantViolation
 from splitbrain.impl.raft.log import Log
 from splitbrain.impl.raft.membership import ERA, ConfigurationHistory
 from splitbrain.impl.raft.messages import Configuration, Message, ServerId, Snapshot
 from splitbrain.impl.raft.progress import Progress
 from splitbrain.impl.raft.reads import ReadQueue
-from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS, Config, Restored
+from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS, Config, RestoredState
 
 
 class RaftState:
@@ -38,7 +38,7 @@ class RaftState:
         self,
         id: ServerId,  # noqa: A002
         config: Config,
-        restored: Restored,
+        restored: RestoredState,
         random: Random,
         now_ns: int,
     ) -> None:
@@ -89,7 +89,7 @@ class RaftState:
         self._reads_confirmed: list[tuple[int, int]] = []
         self._reads_failed: list[int] = []
         self._snapshot_received: Snapshot | None = None
-        self._assembly = SnapshotAssembly()
+        self._assembly = SnapshotAssembler()
 
         # As a candidate or pre-candidate.
         self._votes: dict[ServerId, bool] = {}

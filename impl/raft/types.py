@@ -42,7 +42,7 @@ class HardState(msgspec.Struct, frozen=True, gc=False):
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoredState:
     """The persistent state that storage read from disk at startup.
 
     `entries` are contiguous. They may begin anywhere up to one past the snapshot's index (or at 1 without a

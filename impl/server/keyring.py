@@ -23,7 +23,7 @@ import msgspec
 from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import MalformedMessage, StreamReader, keys
 from splitbrain.impl.gossip.encryption import EncryptedStreamReader, KeyRefused, Keyring
-from splitbrain.impl.gossip.keys import KeyReport
+from splitbrain.impl.gossip.keys import KeyringResponse
 from splitbrain.impl.ports import Ports
 
 FILES = {"lan": "serf/local.keyring", "wan": "serf/remote.keyring"}
@@ -124,11 +124,11 @@ class PoolKeys:
 
     # --- Keyring queries from other members
 
-    async def handle_query(self, question: str, payload: bytes) -> KeyReport:
+    async def handle_query(self, question: str, payload: bytes) -> KeyringResponse:
         """Handle a Serf keyring query: list the keys, or apply one of `keys.CHANGES`."""
         async with self._changing:
             if self._keyring is None:
-                return KeyReport(False, _NO_KEYS if question == keys.LIST else _NO_KEYRING)
+                return KeyringResponse(False, _NO_KEYS if question == keys.LIST else _NO_KEYRING)
             if question == keys.LIST:
                 return keys.list_keys(self._keyring)
             self._log.info("asked to %s", question.removeprefix("_serf_").replace("-", " "))
@@ -137,6 +137,6 @@ class PoolKeys:
                 await self._write_keyring_file(changed)
             except (KeyRefused, MalformedMessage, OSError) as error:
                 self._log.error("the keyring was not changed: %s", error)
-                return KeyReport(False, str(error))
+                return KeyringResponse(False, str(error))
             self._keyring = changed
-            return KeyReport(True)
+            return KeyringResponse(True)

@@ -173,7 +173,7 @@ class Membership:
         self._stability = StabilityTracker(
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
         )
-        forced = core.is_configuration_forced
+        forced = core.is_configuration_from_recovery
         if not get_cluster(leader.store).id:
             autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
             # `AssignClusterId` sets the stabilization time.

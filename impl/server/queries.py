@@ -75,7 +75,7 @@ class QueryExecutor:
                 changed.clear()
                 await self._verify_consistency(options)
                 # There is no `await` from here until the watches are set, so no change is missed.
-                (index, result), seen = store.run_tracked(query.execute)
+                (index, result), seen = store.run_query_tracking_reads(query.execute)
                 if index > options.min_index or self._ports.clock.monotonic_ns() >= end_ns:
                     return self._make_reply(index, result)
                 watches = [register(name, changed.set) for register, name in seen]

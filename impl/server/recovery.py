@@ -21,7 +21,7 @@ import msgspec
 from splitbrain.impl.config import is_ip, parse_address
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Disk
-from splitbrain.impl.raft import Configuration, EntryKind, Restored, Server
+from splitbrain.impl.raft import Configuration, EntryKind, RestoredState, Server
 from splitbrain.impl.raft.membership import Recovery, compute_first_term_of_era
 from splitbrain.impl.state import StateError
 
@@ -62,13 +62,13 @@ def _parse_peers(data: bytes) -> Configuration:
     return Configuration(servers)
 
 
-def _find_last_configuration_term(restored: Restored) -> int:
+def _find_last_configuration_term(restored: RestoredState) -> int:
     """Return the term of the latest configuration entry, or else the snapshot's term."""
     terms = [entry.term for entry in restored.entries if entry.kind == EntryKind.CONFIGURATION]
     return max(terms, default=0 if restored.snapshot is None else restored.snapshot.term)
 
 
-async def recover(disk: Disk, restored: Restored) -> Recovery | None:
+async def recover(disk: Disk, restored: RestoredState) -> Recovery | None:
     """Apply an operator's manual recovery, and return the Raft configuration that it forces, or None if there
     was none.
 

@@ -554,7 +554,7 @@ def load(
     return config, [*warnings, *unsupported_key_warnings(settings)]
 
 
-async def with_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:
+async def assign_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:
     """Return `config` with a node id: the configured one, the one on disk, or a new one.
 
     The id is saved before it is used. It identifies this server in the Raft configuration, so it must survive

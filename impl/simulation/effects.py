@@ -29,11 +29,11 @@ from splitbrain.impl.state import Command, StateMachine, encode_command
 class Ledger(Protocol):
     """The simulator's record of requests and their effects (`harness.worlds.sim.ledger`)."""
 
-    def note_request(self, change: Hashable) -> None: ...
+    def record_request(self, change: Hashable) -> None: ...
 
-    def note_own_request(self, change: Hashable) -> None: ...
+    def record_internal_request(self, change: Hashable) -> None: ...
 
-    def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
+    def record_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
 
 
 class EffectReporter:
@@ -68,7 +68,7 @@ class EffectReporter:
                 before = store[kv.PAIRS].index, store.generation
                 result = super().apply(index, data)
                 if (store[kv.PAIRS].index, store.generation) != before:
-                    ledger.note_effect(data, (datacenter, index), f"{node} applied it as log entry {index}")
+                    ledger.record_effect(data, (datacenter, index), f"{node} applied it as log entry {index}")
                 return result
 
         return ObservedStateMachine
@@ -77,7 +77,7 @@ class EffectReporter:
         ledger, numbers = self._ledger, self._numbers
 
         def on_session_renewed(id_: str) -> None:
-            ledger.note_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
+            ledger.record_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
 
         class ObservedLeadership(Leadership):
             def __init__(self, driver: Driver, *others: Any) -> None:
@@ -86,7 +86,7 @@ class EffectReporter:
 
             async def apply(self, command: Command[Any]) -> Any:
                 # The entry that expires a session equals the one with which a client destroys it.
-                ledger.note_own_request(encode_command(command))
+                ledger.record_internal_request(encode_command(command))
                 return await super().apply(command)
 
         return ObservedLeadership
@@ -96,12 +96,12 @@ class EffectReporter:
 
         async def record_and_send_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
             if isinstance(asked, FireEvent):
-                self._ledger.note_request(asked.event)
+                self._ledger.record_request(asked.event)
             elif isinstance(asked, sessions.Renew):
-                self._ledger.note_request(asked)
+                self._ledger.record_request(asked)
             # Agents send catalog commands of their own past this observer, and those would be miscounted.
             elif isinstance(asked, Command) and not isinstance(asked, catalog.FEATURE.commands):
-                self._ledger.note_request(encode_command(asked))
+                self._ledger.record_request(encode_command(asked))
             return await request(asked, options)
 
         agent.request = record_and_send_request  # type: ignore[method-assign,assignment]
@@ -110,7 +110,7 @@ class EffectReporter:
         receive = agent.events.receive
 
         def record_and_receive_event(received: gossip.UserEvent) -> None:
-            self._ledger.note_effect(received.payload, "delivery", f"{node} delivered the event")
+            self._ledger.record_effect(received.payload, "delivery", f"{node} delivered the event")
             receive(received)
 
         agent.events.receive = record_and_receive_event  # type: ignore[method-assign]
@@ -120,14 +120,14 @@ class EffectReporter:
         register, deregister = local.register, local.deregister
 
         async def record_and_register_service(service: catalog.Service, *others: Any, **options: Any) -> None:
-            ledger.note_request(change := next(self._numbers))
+            ledger.record_request(change := next(self._numbers))
             await register(service, *others, **options)
-            ledger.note_effect(change, change, f"{node} registered {service.id}")
+            ledger.record_effect(change, change, f"{node} registered {service.id}")
 
         async def record_and_deregister_service(id_: str) -> bool:
-            ledger.note_request(change := next(self._numbers))
+            ledger.record_request(change := next(self._numbers))
             if existed := await deregister(id_):
-                ledger.note_effect(change, change, f"{node} deregistered {id_}")
+                ledger.record_effect(change, change, f"{node} deregistered {id_}")
             return existed
 
         local.register = record_and_register_service  # type: ignore[method-assign]

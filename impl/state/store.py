@@ -85,7 +85,7 @@ class Table(Generic[Row]):
         row: Row | None = self._rows.get(key)
         return row
 
-    def rows_under(self, prefix: str) -> list[Row]:
+    def list_rows_with_prefix(self, prefix: str) -> list[Row]:
         """Return the rows whose keys begin with `prefix`, sorted by key."""
         if self._store.seen is not None:
             self._record_read(self.watches.on_prefix, prefix)
@@ -124,7 +124,7 @@ class Table(Generic[Row]):
         self.index = index
         self.watches.touch(key)
 
-    def remove_under(self, index: int, prefix: str) -> int:
+    def remove_rows_with_prefix(self, index: int, prefix: str) -> int:
         """Remove the rows whose keys begin with `prefix`; returns how many."""
         keys = list(self._iter_keys_with_prefix(prefix))
         if not keys:
@@ -167,7 +167,7 @@ class Store:
         self.undo: list[tuple[Table[Any], str, Any]] | None = None
         """The undo log since `begin`, as (table, key, old row), oldest first; None outside a transaction."""
         self.seen: list[Registration] | None = None
-        """The reads of the query that `run_tracked` is running; None at other times."""
+        """The reads of the query that `run_query_tracking_reads` is running; None at other times."""
         self.result_cache = ResultCache(RESULT_CACHE_SIZE)
         """The cache of query results. A result's version is the index of the latest change that it depends
         on."""
@@ -209,7 +209,7 @@ class Store:
 
     # Watches
 
-    def run_tracked(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
+    def run_query_tracking_reads(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
         """Run `query`, and return its result with the keys and prefixes that it read.
 
         Each key or prefix is paired with the function that registers a watch on it, so that a blocking query
@@ -245,7 +245,7 @@ class Store:
                     dict.popitem(rows)  # Bypass SortedDict, which would maintain its order.
                 yield
 
-    def mark_replaced(self) -> None:
+    def mark_all_tables_replaced(self) -> None:
         """Record that a command has replaced every table, which invalidates all cached results and
         watches."""
         self.generation += 1

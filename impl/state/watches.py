@@ -3,7 +3,7 @@
 To miss no change, read and register without an `await` in between:
 
     while True:
-        answer, seen = store.run_tracked(query)
+        answer, seen = store.run_query_tracking_reads(query)
         if ...: return answer
         changed = asyncio.Event()
         watches = [register(name, changed.set) for register, name in seen]

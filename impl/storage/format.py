@@ -12,7 +12,7 @@ A segment is a header followed by batches. A batch is the atomic unit of the log
 
     snapshot        magic "raft-snp", version u32, description length u32, data length u64,
                     checksum of description and data u32, checksum of the header up to here u32,
-                    description (msgpack of SnapshotDescription), data
+                    description (msgpack of SnapshotMetadata), data
 
 Batch numbers are consecutive across segments. The checksum covers the batch and segment numbers, so stale or
 misplaced data is never mistaken for the expected batch.
@@ -81,7 +81,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
     """The new entries. Each either extends the log or replaces it from its index on."""
 
 
-class SnapshotDescription(msgspec.Struct, frozen=True, array_like=True):
+class SnapshotMetadata(msgspec.Struct, frozen=True, array_like=True):
     """The metadata that a snapshot file stores about its `Snapshot`."""
 
     index: int
@@ -180,7 +180,7 @@ def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
     description = msgspec.msgpack.encode(
-        SnapshotDescription(snapshot.index, snapshot.term, snapshot.configuration)
+        SnapshotMetadata(snapshot.index, snapshot.term, snapshot.configuration)
     )
     checksum = zlib.crc32(snapshot.data, zlib.crc32(description))
     header = _SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, VERSION, len(description), len(snapshot.data), checksum)
@@ -202,7 +202,7 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
     data_offset = SNAPSHOT_HEADER_BYTES + description_length
     try:
         description = msgspec.msgpack.decode(
-            content[SNAPSHOT_HEADER_BYTES:data_offset], type=SnapshotDescription
+            content[SNAPSHOT_HEADER_BYTES:data_offset], type=SnapshotMetadata
         )
     except msgspec.MsgspecError as error:
         raise CorruptData(

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from splitbrain.impl.ports import Disk
-from splitbrain.impl.raft import Entry, HardState, Restored, Snapshot
+from splitbrain.impl.raft import Entry, HardState, RestoredState, Snapshot
 from splitbrain.impl.storage.errors import CorruptData, DiskFailed
 from splitbrain.impl.storage.format import (
     Batch,
@@ -32,7 +32,7 @@ def segment_file_name(number: int) -> str:
 
 
 @dataclass(slots=True)
-class SegmentInUse:
+class LiveSegment:
     """The number, size and last index of a segment file that is still part of the log. The size decides
     when a new segment is started, and the last index decides when the file can be removed."""
 
@@ -81,9 +81,9 @@ class LogTerms:
 class ReplayResult:
     """The result of `replay`: the restored state, and the repairs that `Storage.open` must make."""
 
-    restored: Restored
+    restored: RestoredState
     terms: LogTerms
-    segments: list[SegmentInUse]
+    segments: list[LiveSegment]
     """The live segments, oldest first; empty for a new data directory."""
     next_batch: int
     newest: bytes
@@ -136,12 +136,12 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
     if not numbers:
         if snapshot is not None:
             raise CorruptData(SNAPSHOT_FILE, 0, "there is a snapshot, but the log with term and vote is gone")
-        return ReplayResult(Restored(), LogTerms(), [], 1, b"", None, [], None)
+        return ReplayResult(RestoredState(), LogTerms(), [], 1, b"", None, [], None)
 
     newest_data = _read_file(disk, segment_file_name(numbers[-1]))
     oldest = decode_segment_header(segment_file_name(numbers[-1]), newest_data, numbers[-1]).oldest
     log = _ReplayedLog()
-    segments: list[SegmentInUse] = []
+    segments: list[LiveSegment] = []
     next_batch: int | None = None
     cut: TornTail | None = None
     for number in range(oldest, numbers[-1] + 1):
@@ -154,7 +154,7 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
             why = f"the next batch here is {next_batch}, but {file} begins with batch {header.first_batch}"
             raise CorruptData(segment_file_name(number - 1), segments[-1].size, why)
         batches, next_batch, size, cut = decode_segment(file, data, header, newest=number == numbers[-1])
-        segment = SegmentInUse(number, size)
+        segment = LiveSegment(number, size)
         for offset, batch in batches:
             log.apply_batch(file, offset, batch)
             segment.record_batch(0, batch.entries)
@@ -168,7 +168,7 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
         kept_from_index = snapshot.index - trailing_entries + 1
         log.entries = [entry for entry in log.entries if entry.index >= kept_from_index]
     return ReplayResult(
-        restored=Restored(log.hard_state, snapshot, log.entries),
+        restored=RestoredState(log.hard_state, snapshot, log.entries),
         terms=terms,
         segments=segments,
         next_batch=next_batch,

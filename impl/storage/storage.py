@@ -32,7 +32,7 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 
 from splitbrain.impl.ports import Disk
-from splitbrain.impl.raft import Entry, HardState, Restored, Snapshot
+from splitbrain.impl.raft import Entry, HardState, RestoredState, Snapshot
 from splitbrain.impl.storage.errors import DiskFailed
 from splitbrain.impl.storage.format import (
     Batch,
@@ -44,8 +44,8 @@ from splitbrain.impl.storage.format import (
 )
 from splitbrain.impl.storage.replay import (
     SNAPSHOT_FILE,
+    LiveSegment,
     ReplayResult,
-    SegmentInUse,
     replay,
     segment_file_name,
 )
@@ -95,12 +95,13 @@ class Storage:
         trailing_entries: int = TRAILING_ENTRIES,
         segment_bytes: int = SEGMENT_BYTES,
         load_state: Callable[[bytes], None] | None = None,
-    ) -> tuple[Storage, Restored]:
+    ) -> tuple[Storage, RestoredState]:
         """Restore the state on `disk`, which may be empty, and make it durable. Raises CorruptData or
         DiskFailed.
 
-        `Restored.entries` includes at most `trailing_entries` entries that the snapshot covers. `load_state`
-        receives the snapshot's data before anything is written. If it raises, the files stay as they are.
+        `RestoredState.entries` includes at most `trailing_entries` entries that the snapshot covers.
+        `load_state` receives the snapshot's data before anything is written. If it raises, the files stay as
+        they are.
         """
         found = replay(disk, trailing_entries)
         if load_state is not None and found.restored.snapshot is not None:
@@ -183,7 +184,7 @@ class Storage:
         self._next_batch += 1
         newest.record_batch(len(data), batch.entries)
 
-    async def _begin_segment(self, kept: list[SegmentInUse], restart: tuple[int, int] | None) -> None:
+    async def _begin_segment(self, kept: list[LiveSegment], restart: tuple[int, int] | None) -> None:
         """Create a new segment file and write the pending records to it. The log then consists of the older
         segments `kept` and the new segment.
 
@@ -195,7 +196,7 @@ class Storage:
         data = encode_segment_header(header) + encode_batch(batch, number, self._next_batch)
         await self._replace_file(segment_file_name(number), data)
         self._next_batch += 1
-        segment = SegmentInUse(number)
+        segment = LiveSegment(number)
         segment.record_batch(len(data), batch.entries)
         self._segments = [*kept, segment]
 

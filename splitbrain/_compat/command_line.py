@@ -14,7 +14,7 @@ from splitbrain.harness.options import (
     get_option_value as value,
 )
 from splitbrain.harness.options import (
-    list_non_defaults as changed,
+    list_non_default_arguments as changed,
 )
 from splitbrain.harness.options import (
     list_option_names as names,
@@ -24,14 +24,14 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options.rerun import TYPED
 from splitbrain.harness.options.rerun import build_command_prefix as program
+from splitbrain.harness.options.rerun import build_isolated_pytest_arguments as alone
 from splitbrain.harness.options.rerun import build_rerun_command as command
-from splitbrain.harness.options.rerun import isolated_pytest_arguments as alone
 from splitbrain.harness.options.rerun import recover_pytest_command as typed
 from splitbrain.harness.options.resolve import build_test_record as record
 from splitbrain.harness.options.resolve import build_world as world
 from splitbrain.harness.options.resolve import choose_world
 from splitbrain.harness.options.resolve import find_named_hosts as places
-from splitbrain.harness.options.resolve import is_adopting as adopts
+from splitbrain.harness.options.resolve import is_using_running_cluster as adopts
 from splitbrain.harness.options.resolve import list_node_names as nodes
 from splitbrain.harness.options.validate import validate_options as check
 

@@ -135,11 +135,11 @@ def test_the_project_uses_no_old_path():
     ("text", "paths"),
     [
         ("from splitbrain.impl import (\n    config,\n    hcl,\n)", {"impl.hcl"}),
-        ("from splitbrain.harness.run import loop, run_in", {"harness.run.run_in"}),
+        ("from splitbrain.harness.run import loop, run_synchronously", {"harness.run.run_synchronously"}),
         ("from splitbrain.harness.systems import System, Watching", {"harness.systems.Watching"}),
         ('["-m", "splitbrain.harness.worlds.netns_init"]', {"harness.worlds.netns_init"}),
         ('"splitbrain.nemesis.own:Own"', {"nemesis.own"}),
-        ("from splitbrain.harness.run.loop import run_in", set()),
+        ("from splitbrain.harness.run.loop import run_synchronously", set()),
     ],
 )
 def test_old_paths_are_recognised(text, paths):

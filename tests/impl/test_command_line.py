@@ -14,10 +14,10 @@ import pytest
 
 from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import LAN
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.keys import KEYS
-from splitbrain.impl.settings.load import _build_config, load, with_node_id
+from splitbrain.impl.settings.load import _build_config, assign_node_id, load
 
 SECOND_NS = 1_000_000_000
 
@@ -270,13 +270,13 @@ def test_a_node_id_is_kept_on_the_disk(tmp_path: Path) -> None:
     async def scenario() -> None:
         config = configured("-dev")
         disk = SystemDisk(tmp_path)
-        ports = system_ports(disk)
-        first = await with_node_id(config, ports)
-        assert await with_node_id(config, ports) == first
+        ports = make_system_ports(disk)
+        first = await assign_node_id(config, ports)
+        assert await assign_node_id(config, ports) == first
         given = replace(config, node_id="6F6C7A3E-0000-4000-8000-000000000001")
-        assert (await with_node_id(given, ports)).node_id == "6f6c7a3e-0000-4000-8000-000000000001"
+        assert (await assign_node_id(given, ports)).node_id == "6f6c7a3e-0000-4000-8000-000000000001"
         with pytest.raises(BrokenConfig, match="not a UUID"):
-            await with_node_id(replace(config, node_id="me"), ports)
+            await assign_node_id(replace(config, node_id="me"), ports)
         disk.close()
 
     asyncio.run(scenario())

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from splitbrain.impl.features import kv
 from splitbrain.impl.formats import snapshot_archive
 from splitbrain.impl.program import BROKEN_INPUT, FatalError, program
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.data_directory import FORMATS
 from splitbrain.impl.state import GarbledCommand, GarbledSnapshot
 from splitbrain.impl.storage.format import decode_snapshot, encode_snapshot
@@ -138,7 +138,7 @@ async def run_agent(directory):
     disk = SystemDisk(directory)
     try:
         async with asyncio.timeout(60):
-            await program(["agent", *flags])(system_ports(disk))
+            await program(["agent", *flags])(make_system_ports(disk))
     finally:
         disk.close()
 

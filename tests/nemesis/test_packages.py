@@ -316,7 +316,7 @@ def test_what_is_spelt_out_and_cannot_be_done_is_no_fault_that_was_done(
 
 
 def test_what_any_nemesis_does_can_be_written_into_a_scenario() -> None:
-    for factory in {**nemesis.registry(), **nemesis.unsurvivable_faults()}.values():
+    for factory in {**nemesis.registry(), **nemesis.list_unsurvivable_factories()}.values():
         made = factory(5, nemesis.Timing(15.0), Random(1), ALL)
         assert made.nemesis.fs - {CHECK_OFFSETS} <= values.FAULTS
 

@@ -12,7 +12,7 @@ from splitbrain.harness.generator import SECOND, Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History
 from splitbrain.harness.options import parse_options, resolve
-from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.moments import parse_moment
@@ -29,7 +29,7 @@ def build(nemesis, *words):
 
 
 def run(directory, nemesis, *words):
-    problems = run_in(*build(nemesis, *words), directory, PhaseRecorder())
+    problems = run_synchronously(*build(nemesis, *words), directory, PhaseRecorder())
     assert not problems
     return History.read(directory / "history.jsonl")
 

@@ -66,13 +66,13 @@ def test_a_fault_that_does_nothing_fails_the_run(monkeypatch, method, nemesis, c
 
 
 def test_real_probes_find_a_cut_that_misses_one_direction(monkeypatch, tmp_path):
-    from splitbrain.harness.run.loop import run_in
+    from splitbrain.harness.run.loop import run_synchronously
     from splitbrain.harness.run.progress import PhaseRecorder
     from splitbrain.harness.worlds.netns.cluster import Netns
 
     cut = NetnsCluster.cut
     monkeypatch.setattr(NetnsCluster, "cut", lambda self, links: cut(self, sorted(links)[:-1]))
-    problems = run_in(
+    problems = run_synchronously(
         build_test(record("partition:one", nodes=2, time_limit=1.0)), Netns(), tmp_path, PhaseRecorder()
     )
     assert problems[0].kind == "injection" and "from n2 to n1, recorded as cut" in problems[0].message

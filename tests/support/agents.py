@@ -19,7 +19,7 @@ from splitbrain.impl.gossip import LOCAL
 from splitbrain.impl.ports import Address, Listener, Ports
 from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.raft import Raft, Role
-from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
+from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, make_system_ports
 from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server.agent import Agent
 from tests.support.addresses import subnet
@@ -214,7 +214,7 @@ class Node:
 
     async def start(self, wrap: Callable[[Ports], Ports] = lambda ports: ports) -> None:
         self._disk = SystemDisk(self.directory)
-        ports = replace(system_ports(self._disk), network=CuttableNetwork(self._switch, self.host))
+        ports = replace(make_system_ports(self._disk), network=CuttableNetwork(self._switch, self.host))
         self._agent = Agent(self.config, wrap(ports), raft=self._raft)
         await self._agent.start()
 

@@ -14,7 +14,7 @@ from splitbrain.harness import store
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run import checking
-from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
@@ -56,7 +56,7 @@ def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
         reads="stale" if wrong == "reads stale" else "consistent",
     )  # fmt: skip
     directory.mkdir()
-    problems = run_in(build_test(record), Memory(), directory, Unseen())
+    problems = run_synchronously(build_test(record), Memory(), directory, Unseen())
     # What went wrong is the system's, and nothing that anybody asked for.
     record = msgspec.structs.replace(record, extra={}, reads="consistent")
     store.write_test(directory, record)

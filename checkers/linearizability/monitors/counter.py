@@ -54,7 +54,7 @@ def check_counter(calls: Calls) -> Violation | None:
         raise Ambiguous("adds of different amounts")
     goal = np.full(len(calls), -1, np.int64)
     goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
-    stuck, higher = first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
+    stuck, higher = find_first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
     return None if stuck < 0 else _build_impossible_read_violation(calls, are_adds, goal, stuck, higher)
 
 
@@ -119,7 +119,7 @@ def _build_impossible_read_violation(
     summary = f"{calls.describe(stuck)}, but before that began, {calls.describe(higher)}"
     if goal[higher] <= goal[stuck]:
         summary += ", and too much was added in between"
-    alone, _ = first_impossible_read(
+    alone, _ = find_first_impossible_read(
         goal[subject], are_adds[subject], calls.start[subject], calls.finish[subject], calls.horizon
     )
     reads = np.array([higher, stuck])
@@ -131,7 +131,7 @@ def _build_impossible_read_violation(
 
 
 @njit(cache=True, nogil=True)
-def first_impossible_read(
+def find_first_impossible_read(
     goal: NDArray[np.int64],
     are_adds: NDArray[np.bool_],
     start: NDArray[np.int64],
@@ -183,5 +183,5 @@ def first_impossible_read(
 
 
 # Earlier names.
-first_misread = first_impossible_read
+first_misread = find_first_impossible_read
 monitor = check_counter

@@ -32,7 +32,9 @@ def check_lock(calls: Calls) -> Violation | None:
     assert isinstance(model, Lock)
     acquires = calls.mask_of_function("acquire")
     _, process = np.unique(calls.operations.process, return_inverse=True)
-    found, at, other, hold_of, holds = group_into_holds(acquires, process, calls.crashed, model.reentrant)
+    found, at, other, hold_of, holds = group_into_ownership_periods(
+        acquires, process, calls.crashed, model.reentrant
+    )
     if found == NOT_HELD:
         summary = f"{calls.describe(at)}, but it did not hold the lock."
         return calls.build_violation("Released by another", summary, [at], at)
@@ -92,7 +94,7 @@ def _check_fencing_tokens(
 
 
 @njit(cache=True, nogil=True)
-def group_into_holds(
+def group_into_ownership_periods(
     acquires: NDArray[np.bool_],
     process: NDArray[np.int64],
     crashed: NDArray[np.bool_],
@@ -135,5 +137,5 @@ def group_into_holds(
 
 
 # Earlier names.
-held = group_into_holds
+held = group_into_ownership_periods
 monitor = check_lock

@@ -76,7 +76,7 @@ def _argsort_values(values: list[Any]) -> NDArray[np.int64]:
 
 def _compute_earliest_removal_times(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
     earliest = np.maximum(elements.put_start, elements.take_start)
-    return earliest_take_times(
+    return compute_earliest_removal_moments(
         order, elements.put_finish, elements.take_start, earliest, elements.take_finish,
         box.crashed_start, box.calls.horizon,
     )  # fmt: skip
@@ -109,7 +109,7 @@ def _match_crashed_removals_to_missing_elements(
     """
     elements, calls = box.elements, box.calls
     found_empty = find_earliest_empty_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
-    deadline = removal_deadlines(
+    deadline = compute_removal_deadlines(
         order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon
     )
     urgent = np.flatnonzero(deadline < calls.horizon)
@@ -128,7 +128,7 @@ def _match_crashed_removals_to_missing_elements(
 
 
 @njit(cache=True, nogil=True)
-def earliest_take_times(
+def compute_earliest_removal_moments(
     order: NDArray[np.int64],
     put_finish: Moments,
     take_start: Moments,
@@ -194,7 +194,7 @@ def _find_root(following: Moments, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def removal_deadlines(
+def compute_removal_deadlines(
     order: NDArray[np.int64],
     put_finish: Moments,
     missing: NDArray[np.bool_],
@@ -235,6 +235,6 @@ def removal_deadlines(
 
 
 # Earlier names.
-first_moments = earliest_take_times
-deadlines = removal_deadlines
+first_moments = compute_earliest_removal_moments
+deadlines = compute_removal_deadlines
 monitor = check_priority_queue

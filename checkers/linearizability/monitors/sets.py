@@ -113,7 +113,7 @@ class _ElementOperations:
             return int(switches[stuck]), unclear
         others = np.flatnonzero((by_hand & ~unclear)[self.element])
         mine = self.select(others)
-        stuck = first_unlinearizable_operation(
+        stuck = find_unlinearizable_set_operation(
             mine.kind, mine.blind, mine.element, mine.start, mine.finish, elements, horizon
         )
         return int(others[stuck]) if stuck >= 0 else -1, unclear
@@ -166,7 +166,7 @@ def _build_element_violation(calls: Calls, presence: _ElementOperations, stuck: 
 
 
 @njit(cache=True, nogil=True)
-def first_unlinearizable_operation(
+def find_unlinearizable_set_operation(
     kind: NDArray[np.int8],
     blind: NDArray[np.bool_],
     element: NDArray[np.int64],
@@ -355,5 +355,5 @@ def _build_incomparable_reads_violation(
 
 
 # Earlier names.
-first_misplaced = first_unlinearizable_operation
+first_misplaced = find_unlinearizable_set_operation
 monitor = check_set

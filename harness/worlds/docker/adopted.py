@@ -25,7 +25,7 @@ from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, Engine
 from splitbrain.harness.worlds.docker.local import SOCKET
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
-from splitbrain.harness.worlds.node.framing import HarnessEnd
+from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd
 from splitbrain.harness.worlds.real import dial_guard
 from splitbrain.harness.worlds.real.control import NodeHandle
 from splitbrain.harness.worlds.real.threads import run_on_thread
@@ -136,7 +136,7 @@ class AdoptedCluster(ContainerCluster):
         await self._start_process(node, [self._found[node].name], {})
         await self._refresh_address(node)
 
-    def _start_supervisor(self, node: str) -> HarnessEnd:
+    def _start_supervisor(self, node: str) -> HarnessTunnelEnd:
         command = self._own.build_module_command("supervisor", self._found[node].id)
         attached = self._engine.start_command(self._attached[HUB].container, command)
         end, _ = self._await_greeting(attached, f"{self._make_resource_name(HUB)}, for {node},")

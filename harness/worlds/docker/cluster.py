@@ -22,7 +22,7 @@ from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
 from splitbrain.harness.worlds.docker.engine import HUB, RUN, Engine
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
-from splitbrain.harness.worlds.node.framing import HarnessEnd
+from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd
 from splitbrain.harness.worlds.real import dial_guard
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import NodeHandle
@@ -297,12 +297,12 @@ class DockerCluster(ContainerCluster):
                 dial_guard.forbid_connections(addresses)
                 return
 
-    def _start_nodes(self) -> list[Future[tuple[HarnessEnd, Any]]]:
+    def _start_nodes(self) -> list[Future[tuple[HarnessTunnelEnd, Any]]]:
         """Start all nodes' containers in parallel, and return their completed futures."""
         with ThreadPoolExecutor(len(self.nodes)) as pool:
             return [pool.submit(self._start_node, node) for node in self.nodes]
 
-    def _start_node(self, node: str) -> tuple[HarnessEnd, Any]:
+    def _start_node(self, node: str) -> tuple[HarnessTunnelEnd, Any]:
         from docker.types import EndpointConfig
 
         place = EndpointConfig(self._engine.api._version, ipv4_address=self.address(node))

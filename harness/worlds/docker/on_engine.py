@@ -17,7 +17,7 @@ from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, s
 from splitbrain.harness.worlds.docker import hub, images
 from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine, format_resource_name
 from splitbrain.harness.worlds.links.reset import Connection
-from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
+from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.control import Channel, encode_shapes, to_numbered_links
@@ -92,21 +92,21 @@ class ContainerCluster(DiskFaultCluster):
 
     def _start_container(
         self, role: str, image: str, command: Sequence[str], **settings: Any
-    ) -> tuple[HarnessEnd, Any]:
+    ) -> tuple[HarnessTunnelEnd, Any]:
         """Start one of the run's containers. Return the connection to it, and the first message that it
         sent."""
         return self._await_greeting(
             self._start_and_attach(role, image, command, **settings), self._make_resource_name(role)
         )
 
-    def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessEnd, Any]:
+    def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessTunnelEnd, Any]:
         try:
             _, greeting = read_frame(attached.read)
         except EOFError:
             attached.end()
             stderr = attached.stderr_tail.decode(errors="replace").strip()
             raise SetupError(f"the container {name} ended at once: {stderr}") from None
-        return HarnessEnd(attached), json.loads(greeting)
+        return HarnessTunnelEnd(attached), json.loads(greeting)
 
     def _start_and_attach(
         self, role: str, image: str, command: Sequence[str], **settings: Any

@@ -58,7 +58,7 @@ class Stream(Protocol):
         ...
 
 
-class HarnessEnd:
+class HarnessTunnelEnd:
     """The harness's end of a tunnel that carries control messages to a node over a byte stream.
 
     The harness sends and receives the messages on the attribute `socket`. Two threads relay them to and from

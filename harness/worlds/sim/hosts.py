@@ -30,7 +30,7 @@ class Host:
         self.listeners: dict[int, Listener] = {}
         self.sockets: dict[int, DatagramSocket] = {}
         self.ends: dict[ConnectionEnd, None] = {}
-        self.wires: dict[Host, Wire] = {}
+        self.wires: dict[Host, OneWayLink] = {}
         """The outgoing wires by target host. Each is created on first use."""
         self._last_port = EPHEMERAL_PORTS[1]
 
@@ -57,7 +57,7 @@ def _is_bound_to(bound: str, address: str) -> bool:
     return bound in (ANY_ADDRESS, address)
 
 
-class Wire:
+class OneWayLink:
     """One direction of the link between two hosts."""
 
     __slots__ = (

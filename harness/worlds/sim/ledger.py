@@ -66,7 +66,7 @@ class Ledger:
         self._on_violation = on_violation
         self._accounts: defaultdict[Hashable, _ChangeRecord] = defaultdict(_ChangeRecord)
 
-    def note_request(self, change: Hashable) -> None:
+    def record_request(self, change: Hashable) -> None:
         """Record that a node received a request for the write `change`.
 
         Call this in the context of the connection on which the request arrived, because that context
@@ -78,11 +78,11 @@ class Ledger:
             account.attempts.append(attempt)
             attempt.on_fail.append(partial(self._check_failed_writes_had_no_effect, account))
 
-    def note_own_request(self, change: Hashable) -> None:
+    def record_internal_request(self, change: Hashable) -> None:
         """Record a request that the system makes by itself, on behalf of no client operation."""
         self._accounts[change].requests += 1
 
-    def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
+    def record_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
         """Record that a node applied the write `change`.
 
         `effect` identifies this application of the write. All replicas that apply the same request must pass

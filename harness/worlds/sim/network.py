@@ -25,7 +25,7 @@ from typing import Any
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.endpoints import make_no_route_error, make_unknown_host_error
-from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, Wire
+from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, OneWayLink
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process, current_process, harness_context
 from splitbrain.harness.worlds.sim.randomness import RandomStream
@@ -73,7 +73,7 @@ class Network:
         self.hosts[host.name] = host
         self._by_address[host.address] = host
 
-    def get_link(self, source: Host, target: Host) -> Wire:
+    def get_link(self, source: Host, target: Host) -> OneWayLink:
         """Return the one-way link from `source` to `target`, creating it on first use.
 
         `source` and `target` may be the same host.
@@ -86,12 +86,12 @@ class Network:
                 wire.back.back = wire
         return wire
 
-    def list_used_links(self) -> list[Wire]:
+    def list_used_links(self) -> list[OneWayLink]:
         """Return all one-way links between hosts that have been used so far."""
         return [wire for host in (*self.hosts.values(), self.outside) for wire in host.wires.values()]
 
-    def _create_link(self, source: Host, target: Host) -> Wire:
-        wire = source.wires[target] = Wire(source, target, self._choose_latency_ns(source, target))
+    def _create_link(self, source: Host, target: Host) -> OneWayLink:
+        wire = source.wires[target] = OneWayLink(source, target, self._choose_latency_ns(source, target))
         link = (source.name, target.name)
         wire.cut, wire.cut_since_ns = link in self._cut, self.loop.now_ns
         wire.set_shape(self._shapes.get(link, ORDINARY))
@@ -201,7 +201,7 @@ class Network:
         raise TimeoutError(errno.ETIMEDOUT, _format_error("connect to", address, errno.ETIMEDOUT))
 
     async def _finish_handshake(
-        self, wire: Wire, factory: Callable[[], asyncio.BaseProtocol], address: Address
+        self, wire: OneWayLink, factory: Callable[[], asyncio.BaseProtocol], address: Address
     ) -> tuple[ConnectionEnd, asyncio.BaseProtocol]:
         """Finish the handshake after the SYN has reached the target, or raise ConnectionRefusedError."""
         source, target = wire.source, wire.target
@@ -379,7 +379,7 @@ class DatagramSocket(asyncio.DatagramTransport):
                 arrival_ns = later_ns
         loop.schedule(Callback(arrival_ns, self._handle_arrival, (wire, (host, port), data), _KERNEL, None))
 
-    def _handle_arrival(self, wire: Wire, address: Address, data: bytes) -> None:
+    def _handle_arrival(self, wire: OneWayLink, address: Address, data: bytes) -> None:
         socket = wire.target.find_socket(*address)
         if socket is not None and wire.is_open():
             local = address[0] if wire.source is wire.target else wire.source.address

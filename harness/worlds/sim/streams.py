@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from splitbrain.harness.worlds import ORDINARY
 from splitbrain.harness.worlds.attempts import ATTEMPT, get_unfinished_attempt
-from splitbrain.harness.worlds.sim.hosts import Wire
+from splitbrain.harness.worlds.sim.hosts import OneWayLink
 from splitbrain.harness.worlds.sim.loop import Callback
 from splitbrain.harness.worlds.sim.process import Process, harness_context
 
@@ -69,7 +69,7 @@ class ConnectionEnd(asyncio.Transport):
     peer: ConnectionEnd
 
     def __init__(
-        self, network: Network, wire: Wire, address: tuple[str, int], process: Process | None
+        self, network: Network, wire: OneWayLink, address: tuple[str, int], process: Process | None
     ) -> None:
         super().__init__()
         self.host = host = wire.source
@@ -227,7 +227,7 @@ class ConnectionEnd(asyncio.Transport):
         if self._flight_bytes > SEND_BUFFER_BYTES:
             self._update_flow_control()
 
-    def _draw_delay_ns(self, wire: Wire) -> int:
+    def _draw_delay_ns(self, wire: OneWayLink) -> int:
         departure = self._network.departures.decide_fault(wire.segment_place, wire.segments, wire.shape)
         if departure is None or departure.kind == "twice":  # the kernel drops duplicates
             return 0

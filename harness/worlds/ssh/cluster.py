@@ -32,7 +32,7 @@ from splitbrain.harness.worlds import (
     shapes,
 )
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
-from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
+from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import client_proxy, packages
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
@@ -47,7 +47,7 @@ from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload, watchdog
 from splitbrain.harness.worlds.ssh import client_proxy as ssh_client_proxy
 from splitbrain.harness.worlds.ssh.abilities import HostLimitations
-from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote, as_socket, close
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, SshConnection, as_socket, close
 from splitbrain.harness.worlds.ssh.line import RunEnded, WatchdogStream
 from splitbrain.harness.worlds.ssh.program import LaunchPlan, RemoteProgram
 
@@ -158,7 +158,7 @@ class Ssh:
             raise SetupError(f"there are {len(nodes)} nodes and only {len(there)} hosts")
         for line in (*listed.notes, *(host.describe() for host in there[: len(nodes)])):
             self.tell(line)
-        remotes = {node: Remote(node, host) for node, host in zip(nodes, there, strict=False)}
+        remotes = {node: SshConnection(node, host) for node, host in zip(nodes, there, strict=False)}
         disks = bool(self.needed & DISK_CAPABILITIES)
         wanted = await run_on_thread(packages.require, self.packages)
         cluster = SshCluster(
@@ -177,7 +177,7 @@ def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Ho
     """Test which faults each host supports. Raises SetupError if a host is unreachable."""
 
     def probe_host(host: hosts.Host) -> HostLimitations:
-        remote = Remote(host.name, host)
+        remote = SshConnection(host.name, host)
         try:
             order = LaunchPlan([upload.make_harness_directory()], abilities.__name__, own_clocks)
             return HostLimitations(
@@ -245,7 +245,7 @@ class SshCluster(DiskFaultCluster):
 
     def __init__(
         self,
-        remotes: Mapping[str, Remote],
+        remotes: Mapping[str, SshConnection],
         directory: Path,
         tell: Callable[[str], None],
         *,
@@ -269,7 +269,7 @@ class SshCluster(DiskFaultCluster):
         self._machines: dict[str, _HostInfo] = {}
         self._addresses: dict[str, str] = {}
         self._lines: dict[str, WatchdogStream] = {}
-        self._ends: dict[str, HarnessEnd] = {}
+        self._ends: dict[str, HarnessTunnelEnd] = {}
         self._agents: dict[str, asyncio.Task[None]] = {}
         """The running or finished upload of the agent to each node."""
         self._local: subprocess.Popen[bytes] | None = None
@@ -369,7 +369,7 @@ class SshCluster(DiskFaultCluster):
         except EOFError:
             remote.raise_setup_error(f"nothing can be run there: {line.why}")
         self._lines[node] = line
-        self._ends[node] = HarnessEnd(line)
+        self._ends[node] = HarnessTunnelEnd(line)
         source_address = self._test_direct_route(remote, greeting)
         direct = remote.peer if source_address is not None else None
         self._machines[node] = _HostInfo(
@@ -382,13 +382,13 @@ class SshCluster(DiskFaultCluster):
             self._wanted,
         )
 
-    def _record_host(self, remote: Remote) -> None:
+    def _record_host(self, remote: SshConnection) -> None:
         try:
             leftovers.record_host(remote.host)
         except OSError as error:
             self._tell(f"{remote}: it cannot be recorded for `splitbrain clean --machines`: {error}")
 
-    def _test_direct_route(self, remote: Remote, greeting: Mapping[str, Any]) -> str | None:
+    def _test_direct_route(self, remote: SshConnection, greeting: Mapping[str, Any]) -> str | None:
         """Test whether this machine can reach the host over plain TCP, without an SSH tunnel.
 
         Returns this machine's address on that connection, or None if it fails. The host must respond with the
@@ -534,7 +534,7 @@ class SshCluster(DiskFaultCluster):
     def _upload_agent(self, node: str) -> None:
         # Use a separate connection, so that a slow upload does not delay the heartbeats.
         remote, order = (
-            Remote(node, self._remotes[node].host),
+            SshConnection(node, self._remotes[node].host),
             LaunchPlan(self._machines[node].agent_directories),
         )
         try:

@@ -81,7 +81,7 @@ class _HostKeyCheck:
             )
 
 
-class Remote:
+class SshConnection:
     """The SSH connection to one host. It is opened on first use, and again after it is lost."""
 
     def __init__(self, node: str, host: Host) -> None:

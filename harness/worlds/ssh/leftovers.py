@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import program, upload
-from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, SshConnection
 from splitbrain.harness.worlds.ssh.hosts import Host, import_paramiko
 from splitbrain.harness.worlds.ssh.program import LaunchPlan
 
@@ -63,7 +63,7 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
             failures.append(f"{record} cannot be read: {error}")
             continue
         import_paramiko()
-        remote = Remote(host.name, host)
+        remote = SshConnection(host.name, host)
         tell(f"looking at {host.name} ({host.user}@{host.hostname}:{host.port})")
         try:
             for removed in program.start(remote, _make_cleanup_plan, lambda line: None).read_json():

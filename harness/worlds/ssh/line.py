@@ -1,7 +1,7 @@
 """The harness's end of the stream to a node's init, which survives SSH reconnections.
 
-`framing.HarnessEnd` uses it like a container's standard streams. Its reading thread also sends heartbeats,
-detects a silent connection, and reconnects.
+`framing.HarnessTunnelEnd` uses it like a container's standard streams. Its reading thread also sends
+heartbeats, detects a silent connection, and reconnects.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import watchdog
-from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote, close, send
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, SshConnection, close, send
 from splitbrain.harness.worlds.ssh.program import RemoteProgram
 from splitbrain.harness.worlds.ssh.resumable_stream import ResumableStream
 
@@ -30,7 +30,7 @@ class WatchdogStream:
 
     def __init__(
         self,
-        remote: Remote,
+        remote: SshConnection,
         program: RemoteProgram,
         open_relay: Callable[[], RemoteProgram],
         note: Callable[[str], None],

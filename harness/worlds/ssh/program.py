@@ -16,7 +16,13 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from splitbrain.harness.worlds.ssh import boot, watchdog
-from splitbrain.harness.worlds.ssh.connection import CONNECT_SECONDS, ConnectionLost, Remote, close, send
+from splitbrain.harness.worlds.ssh.connection import (
+    CONNECT_SECONDS,
+    ConnectionLost,
+    SshConnection,
+    close,
+    send,
+)
 from splitbrain.harness.worlds.ssh.hosts import Host
 from splitbrain.harness.worlds.ssh.upload import DirectoryToUpload
 
@@ -48,7 +54,7 @@ class RemoteProgram:
     During start-up the two sides exchange lines of JSON. Afterwards the program uses its own protocol.
     """
 
-    def __init__(self, remote: Remote, timeout: float | None = None) -> None:
+    def __init__(self, remote: SshConnection, timeout: float | None = None) -> None:
         """Start Python on the host, where it waits for the source of the bootstrap program.
 
         `timeout` limits the wait for each response. Raises ConnectionLost or SetupError.
@@ -142,7 +148,7 @@ class RemoteProgram:
 
 
 def start(
-    remote: Remote,
+    remote: SshConnection,
     plan: Callable[[Mapping[str, Any]], LaunchPlan],
     report: Callable[[str], None],
     timeout: float | None = None,
@@ -170,7 +176,7 @@ def start(
     return program
 
 
-def retry(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
+def retry(remote: SshConnection, attempt: Callable[[], _Result]) -> _Result:
     """Call `attempt`, and call it again whenever it raises ConnectionLost.
 
     Raises SetupError after `watchdog.GONE_SECONDS`, since by then the host has ended the run.

@@ -11,10 +11,10 @@ from splitbrain.harness.worlds.ssh import boot, firewall, node, watchdog
 
 
 def main(control: io.FileIO, arguments: None) -> None:
-    watchdog.take_over("clean")
+    watchdog.acquire_host_lock("clean")
     if os.path.exists(watchdog.HOMES):
         try:
-            watchdog.claim_homes()
+            watchdog.lock_homes_directory()
         except OSError as error:
             raise watchdog.Refused(str(error)) from None
     runs = firewall.list_runs()

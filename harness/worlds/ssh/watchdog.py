@@ -142,7 +142,7 @@ def _connect_to_watchdog(run: str) -> socket.socket:
 
 def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
     """Start the run's watchdog, and return the greeting that describes this host."""
-    lock = take_over(order["run"])
+    lock = acquire_host_lock(order["run"])
     for run in firewall.list_runs():
         node.heal(run)  # left by a run whose watchdog and init were both killed
     boot.remove_unused_directories()
@@ -168,7 +168,7 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
     return _make_greeting(order["own clock"])
 
 
-def take_over(run: str) -> int:
+def acquire_host_lock(run: str) -> int:
     """Acquire the lock that reserves this host for one run, and return its file descriptor.
 
     If a run whose harness is gone holds the lock, wait for that run to end. Raises Refused if a live run
@@ -268,7 +268,7 @@ def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, out
     home = Path(order["home"])
     try:
         _detach_from_ssh_session(keep=(listener.fileno(), lock, output))
-        claim_homes()
+        lock_homes_directory()
         empty_directory(HOMES)  # left by a run whose watchdog was killed
         (home / "data").mkdir(parents=True)
         init, stream, stderr_read = _start_init(order)
@@ -287,7 +287,7 @@ def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, out
     os._exit(0)
 
 
-def claim_homes() -> None:
+def lock_homes_directory() -> None:
     """Lock the directory of the nodes' homes (`HOMES`) until this process exits.
 
     Raises OSError if another host holds the lock. That happens if hosts share a disk, as containers may, and

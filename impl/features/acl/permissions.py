@@ -308,7 +308,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     cluster.GetCluster: _READS_OPERATOR,
     cluster.ConfigureAutopilot: _WRITES_OPERATOR,
     operator.ListPeers: _READS_OPERATOR,
-    operator.ServerHealth: _READS_OPERATOR,
+    operator.GetServerHealth: _READS_OPERATOR,
     operator.RemovePeer: _WRITES_OPERATOR,
     operator.TransferLeader: _WRITES_OPERATOR,
     keyring.KeyringOperation: _authorize_keyring_operation,

@@ -107,7 +107,7 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
     def execute(self, store: Store) -> tuple[int, list[TokenView]]:
         return store[TOKENS].index, [
             build_token_view(store, token)
-            for token in store[TOKENS].rows_under("")
+            for token in store[TOKENS].list_rows_with_prefix("")
             if self._matches_filters(token)
         ]
 
@@ -130,7 +130,7 @@ class ReadPolicy(Query[Policy | None], frozen=True, tag="ACL.PolicyRead"):
 
 class ListPolicies(Query[list[Policy]], frozen=True, tag="ACL.PolicyList"):
     def execute(self, store: Store) -> tuple[int, list[Policy]]:
-        return store[POLICIES].index, store[POLICIES].rows_under("")
+        return store[POLICIES].index, store[POLICIES].list_rows_with_prefix("")
 
 
 class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
@@ -150,7 +150,7 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
     policy: str = ""
 
     def execute(self, store: Store) -> tuple[int, list[RoleView]]:
-        found: list[Role] = store[ROLES].rows_under("")
+        found: list[Role] = store[ROLES].list_rows_with_prefix("")
         wanted = [role for role in found if self.policy in ("", *role.policies)]
         return _get_roles_query_index(store), [build_role_view(store, role) for role in wanted]
 

@@ -51,7 +51,7 @@ from splitbrain.impl.features.catalog.request_bodies import (
     WeightsBody,
 )
 from splitbrain.impl.features.catalog.responses import (
-    check_json,
+    check_to_json,
     make_cached_encoder,
     node_to_json,
     parse_name_from_path,
@@ -112,8 +112,8 @@ __all__ = [
     "Service",
     "ServiceBody",
     "WeightsBody",
-    "check_json",
     "check_names",
+    "check_to_json",
     "get_check",
     "get_service",
     "get_version",

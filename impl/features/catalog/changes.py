@@ -137,7 +137,7 @@ def put_service(store: Store, index: int, new: Service) -> None:
     _record_change_index(
         store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}"
     )
-    for one in store[CHECKS].rows_under(join_key(new.node.lower(), new.id.lower(), "")):
+    for one in store[CHECKS].list_rows_with_prefix(join_key(new.node.lower(), new.id.lower(), "")):
         put_check(store, index, one)  # refresh its copy of the service's name and tags
 
 
@@ -197,7 +197,7 @@ def remove_service(store: Store, index: int, node: str, id_: str) -> None:
     old = get_service(store, node, id_)
     if old is None:
         return
-    for one in store[CHECKS].rows_under(join_key(node.lower(), id_.lower(), "")):
+    for one in store[CHECKS].list_rows_with_prefix(join_key(node.lower(), id_.lower(), "")):
         remove_check(store, index, node, one.id)
     _remove_instance(store, index, old)
     store[SERVICE_IDS].remove(index, join_key(node.lower(), id_.lower()))
@@ -209,7 +209,7 @@ def _remove_instance(store: Store, index: int, old: Service) -> None:
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
     _record_change_index(store, index, ALL_SERVICES)
-    if store[SERVICES].rows_under(join_key(name, "")):
+    if store[SERVICES].list_rows_with_prefix(join_key(name, "")):
         _record_change_index(store, index, f"service/{name}")
     else:
         _forget_change_index(store, index, f"service/{name}")

@@ -61,7 +61,7 @@ async def register_members(leader: Leader) -> None:
             unsure = [(name, member) for name, member in members.items() if known.get(name) != member]
         wanted: dict[str, Command[Any]] = {}
         for number, (name, member) in enumerate(unsure, 1):
-            change = reconcile_member(leader.store, member)
+            change = make_reconcile_command(leader.store, member)
             if change is None:
                 known[name] = member
             else:
@@ -103,7 +103,7 @@ def _find_absent_nodes(
     }
 
 
-def reconcile_member(store: Store, member: Member) -> Command[Any] | None:
+def make_reconcile_command(store: Store, member: Member) -> Command[Any] | None:
     """Return the command that updates the catalog to match a gossip member's status, or None if the catalog
     is up to date."""
     node = store[NODES].get(member.name.lower())

@@ -87,15 +87,15 @@ class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.Servic
         return index, store.result_cache.get(name, index, lambda: self._compute_result(store))
 
     def _compute_result(self, store: Store) -> tuple[Instance, ...]:
-        found = store[SERVICES].rows_under(join_key(self.name.lower(), ""))
+        found = store[SERVICES].list_rows_with_prefix(join_key(self.name.lower(), ""))
         return tuple(_build_instance(store, one) for one in found)  # immutable, so it can be cached
 
 
 def _build_instance(store: Store, one: Service) -> Instance:
     node = store[NODES].get(one.node.lower())
     assert node is not None
-    of_the_node = store[CHECKS].rows_under(join_key(one.node.lower(), "", ""))
-    own = store[CHECKS].rows_under(join_key(one.node.lower(), one.id.lower(), ""))
+    of_the_node = store[CHECKS].list_rows_with_prefix(join_key(one.node.lower(), "", ""))
+    own = store[CHECKS].list_rows_with_prefix(join_key(one.node.lower(), one.id.lower(), ""))
     return Instance(node, one, (*of_the_node, *own))
 
 

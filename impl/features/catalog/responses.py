@@ -64,7 +64,7 @@ def _tagged_addresses_to_json(name: str, one: Service) -> dict[str, Any]:
     return {name: {tag: {"Address": at.address, "Port": at.port} for tag, at in tagged}} if tagged else {}
 
 
-def check_json(one: Check) -> dict[str, Any]:
+def check_to_json(one: Check) -> dict[str, Any]:
     return {
         "Node": one.node,
         "CheckID": one.id,

@@ -100,13 +100,16 @@ def get_service(store: Store, node: str, id_: str) -> Service | None:
 
 
 def list_node_services(store: Store, node: str) -> list[Service]:
-    ids = [row.key.partition("\0")[2] for row in store[SERVICE_IDS].rows_under(join_key(node.lower(), ""))]
+    ids = [
+        row.key.partition("\0")[2]
+        for row in store[SERVICE_IDS].list_rows_with_prefix(join_key(node.lower(), ""))
+    ]
     return [one for id_ in ids if (one := get_service(store, node, id_)) is not None]
 
 
 def list_node_checks(store: Store, node: str) -> list[Check]:
     """Return a node's own checks and those of its services."""
-    return store[CHECKS].rows_under(join_key(node.lower(), ""))
+    return store[CHECKS].list_rows_with_prefix(join_key(node.lower(), ""))
 
 
 def get_check(store: Store, node: str, id_: str) -> Check | None:

@@ -104,7 +104,7 @@ def _result_to_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
         return {
             "Node": {**catalog.node_to_json(exchange, one.node), "Datacenter": found.datacenter},
             "Service": catalog.service_to_json(one.service),
-            "Checks": [catalog.check_json(check) for check in one.checks],
+            "Checks": [catalog.check_to_json(check) for check in one.checks],
         }
 
     return {

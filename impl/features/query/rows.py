@@ -243,7 +243,7 @@ class Remove(Command[str], frozen=True, tag="remove-query"):
 
 
 def _remove_session_queries(store: Store, index: int, session: Session) -> list[str]:
-    for bound in store[KEYS].rows_under(f"session/{session.id}/"):
+    for bound in store[KEYS].list_rows_with_prefix(f"session/{session.id}/"):
         query = store[QUERIES].get(bound.name)
         if query is not None:
             _remove_query(store, index, query)
@@ -262,4 +262,4 @@ class Get(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):
 
 class List(Query[list[PreparedQuery]], frozen=True, tag="PreparedQuery.List"):
     def execute(self, store: Store) -> tuple[int, list[PreparedQuery]]:
-        return store[QUERIES].index, store[QUERIES].rows_under("")
+        return store[QUERIES].index, store[QUERIES].list_rows_with_prefix("")

@@ -20,7 +20,7 @@ from splitbrain.impl.raft.messages import (
     Snapshot,
     VoteReply,
 )
-from splitbrain.impl.raft.types import Config, Effects, HardState, Restored, Role
+from splitbrain.impl.raft.types import Config, Effects, HardState, RestoredState, Role
 
 
 def make_configuration(*voters: ServerId, nonvoters: tuple[ServerId, ...] = ()) -> Configuration:
@@ -44,7 +44,7 @@ def make_follower(
     entries, from index 1."""
     start = Snapshot(0, 0, configuration, b"")
     entries = [Entry(index, of, EntryKind.COMMAND, b"%d" % index) for index, of in enumerate(log, 1)]
-    restored = Restored(HardState(term, vote), start, entries)
+    restored = RestoredState(HardState(term, vote), start, entries)
     return core(name, config, restored, Random(name), 0)
 
 
@@ -138,5 +138,5 @@ class Disk:
             self.complete_oldest_write()
         self.writing.clear()
 
-    def read_state(self) -> Restored:
-        return Restored(self.hard_state, self.snapshot, list(self.entries))
+    def read_state(self) -> RestoredState:
+        return RestoredState(self.hard_state, self.snapshot, list(self.entries))

@@ -14,7 +14,7 @@ from splitbrain.checkers.elle import orders, witness
 from splitbrain.checkers.elle._graph import RW, WR, WW
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.graph import Graph
-from splitbrain.checkers.elle.orders import AssumedOrder, Write, refute_all_orders
+from splitbrain.checkers.elle.orders import AssumedOrder, Write, refute_all_write_orders
 from splitbrain.checkers.elle.transactions import from_history
 from tests.support.elle.small_histories import history_of
 
@@ -95,7 +95,7 @@ def graph_of(case: Case) -> Graph:
 @settings(deadline=None)  # kernels are loaded
 @given(case=cases())
 def test_what_is_refuted_is_wrong_in_every_order_and_nothing_else_is(family: str, case: Case) -> None:
-    wrong = refute_all_orders(graph_of(case), family, 0, case.keys)
+    wrong = refute_all_write_orders(graph_of(case), family, 0, case.keys)
     explained = any(
         not is_cyclic([*case.edges, *(edge for pair in order for edge in AssumedOrder(*pair).edges)], family)
         for order in every_order(case.keys)
@@ -107,7 +107,7 @@ def test_what_is_refuted_is_wrong_in_every_order_and_nothing_else_is(family: str
 @settings(deadline=None)  # kernels are loaded
 @given(case=cases())
 def test_a_proof_has_a_cycle_for_every_order(family: str, case: Case) -> None:
-    wrong = refute_all_orders(graph_of(case), family, 0, case.keys)
+    wrong = refute_all_write_orders(graph_of(case), family, 0, case.keys)
     supposed = [{(s.first.micro, s.second.micro) for s in one.supposed.values()} for one in wrong]
     for chosen in product(*(permutations(writes) for writes in case.keys)) if wrong else ():
         place = {write.micro: at for writes in chosen for at, write in enumerate(writes)}

@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.elle import consistency, rules
 from splitbrain.checkers.elle.analysis import Options, analyse
-from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, implying_model
+from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, find_model_implying_guarantees
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.checkers.elle.visibility import VISIBILITY_RULES
 from splitbrain.harness.history import History
@@ -63,7 +63,7 @@ def test_guarantees_promised_together_are_broken_if_and_only_if_nothing_keeps_al
         if analysis.nothing:
             return
         expected = "valid" if guaranteed(history, *promised) else "invalid"
-        model = implying_model(promised)
+        model = find_model_implying_guarantees(promised)
         if expected == "valid" and model and not is_explained(single_operations(history), model):
             expected = "invalid" if OF_PRAM.issubset(promised) else "unknown"
         events = [(op.process, op.type, op.value) for op in history.ops]

@@ -38,7 +38,7 @@ def machine(monkeypatch):
     monkeypatch.setattr(
         load, "sample_cpu_counters", lambda: load.CpuSample(state.seconds, state.busy, 100 * state.seconds)
     )
-    monkeypatch.setattr(capacity, "usable_cores", lambda: 2)
+    monkeypatch.setattr(capacity, "count_usable_cores", lambda: 2)
     monkeypatch.setattr(capacity, "read_available_memory_bytes", lambda: state.memory)
     monkeypatch.setattr(admission.AdaptiveLocalPool, "_spawn_process", start)
     state.fill = fill

@@ -17,7 +17,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
 from splitbrain.harness.run.checking import check, check_and_write_results, judge
 from splitbrain.harness.run.problems import Problem, ProblemKind
-from splitbrain.harness.simulation.scenario import failure_signature
+from splitbrain.harness.simulation.scenario import compute_failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -151,7 +151,7 @@ def test_faults_that_no_system_survives_excuse_the_system_and_not_the_test(
 def test_that_nobody_was_left_to_be_asked_is_no_finding_of_a_sweep() -> None:
     def shown(checkers: list[Says], *problems: ProblemKind) -> str | None:
         results = judge(HISTORY, checkers, [Problem(kind, "") for kind in problems], safety_only=True)
-        return failure_signature(results, safety_only=True)
+        return compute_failure_signature(results, safety_only=True)
 
     assert shown([UNKNOWN], "crash", "recovery") is None
     assert shown([UNKNOWN], "harness") == "unknown"

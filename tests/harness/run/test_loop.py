@@ -578,7 +578,7 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_judge_it(
     def cancelled(*_: Any, **__: Any) -> None:
         raise asyncio.CancelledError
 
-    monkeypatch.setattr(execution, "run_in", cancelled)
+    monkeypatch.setattr(execution, "run_synchronously", cancelled)
     told = io.StringIO()
     record = resolve.build_test_record(
         parse_options(["--system=memory", "--world=memory"]), "register", "none"

@@ -24,7 +24,7 @@ QUIET = {"nodes": 2, "servers": 1, "time_limit": 3.0, "rate": 30.0}
 def request(ledger, change):
     attempt = Attempt()
     token = ATTEMPT.set(attempt)
-    ledger.note_request(change)
+    ledger.record_request(change)
     ATTEMPT.reset(token)
     return attempt
 
@@ -40,7 +40,7 @@ def test_an_effect_counts_before_and_after_the_failure(effect_first):
     found = []
     ledger = Ledger(found.append)
     attempt = request(ledger, "x")
-    steps = [lambda: complete(attempt, "fail"), lambda: ledger.note_effect("x", 1, "n1 applied it")]
+    steps = [lambda: complete(attempt, "fail"), lambda: ledger.record_effect("x", 1, "n1 applied it")]
     for step in reversed(steps) if effect_first else steps:
         assert not found
         step()
@@ -54,15 +54,15 @@ def test_an_equal_request_that_did_not_fail_explains_one_effect(other):
     ledger = Ledger(found.append)
     complete(request(ledger, "x"), "fail")
     if other == "own":
-        ledger.note_own_request("x")
+        ledger.record_internal_request("x")
     elif other == "open":
         request(ledger, "x")
     else:
         complete(request(ledger, "x"), other)
     for node in ("n1", "n2"):
-        ledger.note_effect("x", 1, f"{node} applied it")
+        ledger.record_effect("x", 1, f"{node} applied it")
     assert not found
-    ledger.note_effect("x", 2, "n1 applied it again")
+    ledger.record_effect("x", 2, "n1 applied it again")
     assert len(found) == 1
 
 

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import Fault, Scenario, failure_signature, read, simulate
+from splitbrain.harness.simulation.scenario import Fault, Scenario, compute_failure_signature, read, simulate
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.systems import Reads
 
@@ -23,7 +23,7 @@ def without_bug(scenario: Scenario) -> Scenario:
 
 
 def failure_on_the_kernel(scenario: Scenario, store: Path) -> str | None:
-    return failure_signature(replay(scenario, "netns", store)[1])
+    return compute_failure_signature(replay(scenario, "netns", store)[1])
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)

@@ -6,7 +6,7 @@ import queue
 import select
 import threading
 
-from splitbrain.harness.worlds.node.framing import HarnessEnd, encode_frame
+from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, encode_frame
 
 
 class Stream:
@@ -35,7 +35,7 @@ class Stream:
 
 
 def test_it_ends_though_an_answer_is_unread() -> None:
-    end = HarnessEnd(Stream(encode_frame(0, b'{"ok": true}')))
+    end = HarnessTunnelEnd(Stream(encode_frame(0, b'{"ok": true}')))
     select.select([end.socket], [], [])
     end.socket.close()
     waiting = threading.Thread(target=end.wait, daemon=True)

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import LOCAL, Address, Gossip, JoinFinished, OpenStream, Query, keys
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import build_lan_tags
@@ -77,7 +77,7 @@ async def one_pool(tmp_path: Path, heard: Heard) -> AsyncIterator[tuple[ConsulAg
     subnet = f"127.{source.randrange(16, 255)}.{source.randrange(256)}"
     consul = ConsulAgent(f"{subnet}.1", tmp_path / "log")
     disk = SystemDisk(tmp_path / "ours")
-    ports = system_ports(disk)
+    ports = make_system_ports(disk)
     ports = replace(ports, network=Tap(ports, heard))
     address = (f"{subnet}.2", 8301)
     core = Gossip("ours", address, build_lan_tags(CONFIG), LOCAL, source, ports.clock.monotonic_ns())
@@ -123,7 +123,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
     ours = next(address for address, _ in heard if address != consul)
     core = Gossip("ours", ours, build_lan_tags(CONFIG), LOCAL, random.Random(1), 0)
     with contextlib.closing(SystemDisk(tmp_path)) as disk:
-        pool_keys = PoolKeys(CONFIG, system_ports(disk), "lan")
+        pool_keys = PoolKeys(CONFIG, make_system_ports(disk), "lan")
         await pool_keys.load()
         joins, queries = [], []
         for address, data in heard:

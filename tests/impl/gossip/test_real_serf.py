@@ -18,7 +18,7 @@ import pytest
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import LOCAL, Gossip, LeaveFinished, MemberChanged, UserEvent, keys
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
 
@@ -261,7 +261,7 @@ async def encrypted_pool(tmp_path: Path) -> AsyncIterator[tuple[SerfAgent, Pool]
     """A real agent and ours, with one key, joined."""
     serf = SerfAgent("serf", 1)
     disk = SystemDisk(tmp_path / "ours")
-    ports = system_ports(disk)
+    ports = make_system_ports(disk)
     config = AgentConfig(node_name="ours", node_id="", encrypt=OLD)
     address = (f"{SUBNET}.3", 7946)
     core = Gossip("ours", address, {}, LOCAL, random.Random(1), ports.clock.monotonic_ns())
@@ -294,7 +294,7 @@ def test_real_agents_exchange_our_keys_and_we_theirs(tmp_path: Path) -> None:
             answers = await ours.query(keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0)
             assert answers.asked == 2
             reports = {name: keys.decode_report(payload) for name, payload in answers.payloads.items()}
-            assert reports == {"ours": keys.KeyReport(True), "serf": keys.KeyReport(True)}
+            assert reports == {"ours": keys.KeyringResponse(True), "serf": keys.KeyringResponse(True)}
             listed = await serf.run("keys", "-list")
             assert re.search(f"{NEW} +\\[2/2]", listed) and OLD not in listed
             assert await ours.join([(serf.host, 7946)]) == [""], "a stream under the new key"

@@ -59,7 +59,7 @@ def test_a_stream_is_read_as_it_was_written_however_it_is_cut(message: wire.Stre
 @given(users, st.integers(1, 9))
 def test_a_user_message_on_a_stream_has_its_length_in_front(message: wire.User, size: int) -> None:
     """memberlist net.go `sendUserMsg`."""
-    assert _read_in_pieces(stream.encode_user(message.payload), size) == message
+    assert _read_in_pieces(stream.encode_user_message(message.payload), size) == message
 
 
 def _read_in_pieces(data: bytes, size: int) -> wire.StreamMessage | None:

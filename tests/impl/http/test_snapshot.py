@@ -90,7 +90,7 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
             self.now_ns += duration_ns
             if self.now_ns > 2 * snapshot.ABANDONED_NS:
                 raise TimeoutError
-            stage("slow", len(machine.store[snapshot.PARTS].rows_under("slow/")))
+            stage("slow", len(machine.store[snapshot.PARTS].list_rows_with_prefix("slow/")))
 
         async def apply(self, command: Any) -> Any:
             return machine.apply(machine.last_applied + 1, encode_command(command))

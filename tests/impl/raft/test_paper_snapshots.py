@@ -17,7 +17,7 @@ from splitbrain.impl.raft import (
     InstallSnapshot,
     InvariantViolation,
     Raft,
-    Restored,
+    RestoredState,
     Snapshot,
     SnapshotReply,
     encode_configuration,
@@ -233,7 +233,7 @@ def entry(index: int, term: int) -> Entry:
 def test_a_server_restarts_from_its_snapshot_and_what_follows_it(
     entries: list[Entry], last_index: int
 ) -> None:
-    restored = Restored(HardState(2, None), Snapshot(5, 2, THREE, b"state"), entries)
+    restored = RestoredState(HardState(2, None), Snapshot(5, 2, THREE, b"state"), entries)
     raft = Raft("1", Config(), restored, Random(1), 0)
     assert (raft.commit_index, raft.applied_index, raft.last_index) == (5, 5, last_index)
     assert raft.configuration == THREE
@@ -242,6 +242,6 @@ def test_a_server_restarts_from_its_snapshot_and_what_follows_it(
 def test_what_storage_cannot_have_written_is_an_invariant_violation() -> None:
     with pytest.raises(InvariantViolation, match="the log has entry 7 where 6 belongs"):
         snapshot = Snapshot(5, 2, THREE, b"")
-        Raft("1", Config(), Restored(HardState(2, None), snapshot, [entry(7, 2)]), Random(1), 0)
+        Raft("1", Config(), RestoredState(HardState(2, None), snapshot, [entry(7, 2)]), Random(1), 0)
     with pytest.raises(InvariantViolation, match="ends with an entry of the later term 2"):
-        Raft("1", Config(), Restored(HardState(1, None), None, [entry(1, 2)]), Random(1), 0)
+        Raft("1", Config(), RestoredState(HardState(1, None), None, [entry(1, 2)]), Random(1), 0)

@@ -16,7 +16,7 @@ from splitbrain.impl.raft import (
     EraMismatch,
     HardState,
     Raft,
-    Restored,
+    RestoredState,
     Role,
 )
 from splitbrain.impl.raft.membership import ERA, Recovery
@@ -130,7 +130,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
         s1.tick(s1.deadline_ns)
         drain_messages(s1)
     s1.propose(b"command", met_ns)
-    s3 = core("3", config, Restored(), Random(3), met_ns)
+    s3 = core("3", config, RestoredState(), Random(3), met_ns)
     deliver(s1, s3, met_ns)
     for message in s3.take_effects().send_now:
         s1.receive(message, met_ns)
@@ -139,7 +139,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
     while s1.deadline_ns < election_ns:
         s1.tick(s1.deadline_ns)
         drain_messages(s1)
-    s3 = core("3", config, Restored(), Random(3), election_ns)
+    s3 = core("3", config, RestoredState(), Random(3), election_ns)
     s2.tick(election_ns)
     for _ in ("pre-vote", "vote"):
         deliver(s2, s3, election_ns)
@@ -163,7 +163,7 @@ def test_who_was_given_up_in_a_recovery_learns_no_term_of_the_new_era() -> None:
 def test_who_was_told_twice_of_a_recovery_brings_the_others_along() -> None:
     """The power may fail before `peers.json` is removed, on one server alone."""
     entries = [Entry(1, 1, EntryKind.COMMAND, b"")]
-    told = Restored(HardState(5), entries=entries, recovery=Recovery(ERA, make_configuration("1", "2")))
+    told = RestoredState(HardState(5), entries=entries, recovery=Recovery(ERA, make_configuration("1", "2")))
     raft = Raft("1", Config(), told, Random(1), 0)
     assert raft.term == ERA
     raft.receive(heartbeat("2", raft, 2 * ERA + 1), 0)
@@ -173,6 +173,6 @@ def test_who_was_told_twice_of_a_recovery_brings_the_others_along() -> None:
 
 
 def test_a_new_server_is_of_the_era_of_its_leader() -> None:
-    new = Raft("4", Config(), Restored(), Random(1), 0)
+    new = Raft("4", Config(), RestoredState(), Random(1), 0)
     new.receive(heartbeat("1", new, 2 * ERA + 1), 0)
     assert new.term == 2 * ERA + 1

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.impl.features import coordinate
 from splitbrain.impl.features.coordinate import WAITING_MAX, GetCoordinate, UpdateCoordinate
-from splitbrain.impl.features.distances import list_datacenters_by_distance, server_coordinates
+from splitbrain.impl.features.distances import collect_server_coordinates, list_datacenters_by_distance
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.records import NodeCoordinate
@@ -71,4 +71,4 @@ def test_datacenters_are_sorted_by_the_median_round_trip_to_their_servers() -> N
         coordinate=Coordinate((0.0,)), coordinate_of=places.get, members=lambda: members
     )
     assert list_datacenters_by_distance(gossip, "here") == ["near", "far", "unknown", "unmeasured"]
-    assert list(server_coordinates(gossip)["far"]) == ["s0", "s1", "s2"]
+    assert list(collect_server_coordinates(gossip)["far"]) == ["s0", "s1", "s2"]

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.ports import Address, Ports
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.server.keyring import FILES, PoolKeys
 from tests.impl.http.conftest import Api
 from tests.support.agents import Node
@@ -220,7 +220,7 @@ def pool_keys(tmp_path: Path, **settings: Any) -> tuple[PoolKeys, HeldDisk]:
     held = HeldDisk(disk)
     disk.close()
     config = AgentConfig(node_name="n", node_id="", encrypt=OLD, **settings)
-    return PoolKeys(config, replace(system_ports(disk), disk=cast(Any, held)), "lan"), held
+    return PoolKeys(config, replace(make_system_ports(disk), disk=cast(Any, held)), "lan"), held
 
 
 async def test_a_change_is_on_disk_before_it_counts_and_before_anybody_hears_of_it(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Message, TimeoutNow, decode_message
-from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
+from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, make_system_ports
 from splitbrain.impl.server import links as links_module
 from splitbrain.impl.server.frames import RAFT, FramedConnection
 from splitbrain.impl.server.links import UNSENT_BYTES_MAX, WAITING_MAX, RaftLinks
@@ -71,7 +71,7 @@ def network() -> CountingNetwork:
 
 @pytest.fixture
 def ports(tmp_path: Path, network: CountingNetwork) -> Ports:
-    return replace(system_ports(SystemDisk(tmp_path)), network=network)
+    return replace(make_system_ports(SystemDisk(tmp_path)), network=network)
 
 
 def message(number: int) -> Message:

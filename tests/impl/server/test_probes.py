@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.server.probes import run_probe
 
@@ -48,7 +48,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
     disk = SystemDisk(tmp_path)
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
-        yield Site(system_ports(disk), f"127.0.0.1:{port}", heads)
+        yield Site(make_system_ports(disk), f"127.0.0.1:{port}", heads)
     disk.close()
 
 

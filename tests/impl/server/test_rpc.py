@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from splitbrain.impl.ports import Address, Ports
-from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
+from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, make_system_ports
 from splitbrain.impl.requests import (
     DEFAULT,
     FailureCode,
@@ -56,7 +56,7 @@ def encode(request: Request[Any]) -> msgspec.Raw:
 
 @pytest.fixture
 def ports(tmp_path: Path) -> Ports:
-    return system_ports(SystemDisk(tmp_path))
+    return make_system_ports(SystemDisk(tmp_path))
 
 
 @contextlib.asynccontextmanager

@@ -6,7 +6,7 @@ import socket
 import pytest
 import uvloop
 
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.requests import DEFAULT, ServerRequest
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.frames import FramedConnection
@@ -29,7 +29,7 @@ def test_a_connection_that_is_made_as_its_timeout_expires_is_not_used(tmp_path, 
             timeouts[-1].reschedule(0)
 
     async def call(address):
-        clients = rpc.RpcClientPool(system_ports(SystemDisk(tmp_path)))
+        clients = rpc.RpcClientPool(make_system_ports(SystemDisk(tmp_path)))
         try:
             await clients.call(address, Ping(), DEFAULT, False, 10**9)
         finally:

@@ -17,7 +17,7 @@ import pytest
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import services
 from splitbrain.impl.features.catalog import Deregister, GetNodeContents, Register, Service
-from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
@@ -287,7 +287,7 @@ async def test_whatever_a_check_is_told_to_ask_it_finds_something(
     """What it raised ended it, and its status stayed for ever."""
     disk = SystemDisk(tmp_path)
     try:
-        assert (await run_probe(probe, system_ports(disk)))[0] == "critical"
+        assert (await run_probe(probe, make_system_ports(disk)))[0] == "critical"
         await eventually(lambda: not _runs("sleep", SECONDS), "no process stays")
     finally:
         disk.close()
@@ -420,7 +420,7 @@ async def test_what_comes_while_the_catalog_is_told_of_something_else_is_told_ne
         return Reply(None)
 
     disk = SystemDisk(tmp_path)
-    own = local.LocalState(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
+    own = local.LocalState(config, make_system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
     await own.register(Service("c1", "first", "first"), ())
     telling = asyncio.create_task(own.keep_in_sync())
     try:
@@ -506,7 +506,7 @@ async def test_local_script_checks_run_those_of_files_and_no_others(tmp_path: Pa
         return Reply(None)
 
     disk = SystemDisk(tmp_path)
-    own = local.LocalState(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
+    own = local.LocalState(config, make_system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
     try:
         await eventually(lambda: own.checks["file"].status == "passing", "the script has run")
         await own.add_check(CheckSpec("file", "file", script=("false",), interval_ns=1))

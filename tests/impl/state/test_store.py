@@ -34,9 +34,9 @@ def test_a_query_is_told_of_all_that_it_rests_on_and_of_nothing_else(store: Stor
     def query(store: Store) -> int:
         store[ROWS].get("a")
         store[SILENT].get("a")
-        return len(store[ROWS].rows_under("b/"))
+        return len(store[ROWS].list_rows_with_prefix("b/"))
 
-    answer, seen = store.run_tracked(query)
+    answer, seen = store.run_query_tracking_reads(query)
     woken: list[str] = []
     for register, name in seen:
         register(name, lambda name=name: woken.append(name))  # type: ignore[misc]
@@ -55,7 +55,7 @@ def test_what_is_undone_is_as_it_was_in_all_tables(store: Store) -> None:
     before = content()
     store.begin()
     store[ROWS].remove(9, "a")
-    store[ROWS].remove_under(9, "b")
+    store[ROWS].remove_rows_with_prefix(9, "b")
     store[SILENT].put(9, Row("new"))
     store[ROWS].put(9, Row("a"))
     store.end(keep=False)
@@ -71,7 +71,7 @@ def test_rows_under_a_prefix_are_those_whose_keys_begin_with_it(names: set[str],
     for name in sorted(names):
         store[ROWS].put(1, Row(name))
     expected = sorted(name for name in names if name.startswith(prefix))
-    assert [row.name for row in store[ROWS].rows_under(prefix)] == expected
+    assert [row.name for row in store[ROWS].list_rows_with_prefix(prefix)] == expected
 
 
 def test_a_snapshot_with_a_table_of_a_later_version_is_refused() -> None:

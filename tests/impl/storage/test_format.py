@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.raft import Configuration, Entry, HardState, Restored, Server, Snapshot
+from splitbrain.impl.raft import Configuration, Entry, HardState, RestoredState, Server, Snapshot
 from splitbrain.impl.storage import CorruptData, Storage, UnknownVersion
 
 NewDisk = Callable[..., Any]
@@ -38,7 +38,7 @@ def stored(new_disk: NewDisk) -> Any:
     return asyncio.run(scenario())
 
 
-def opened(disk: Any) -> Restored:
+def opened(disk: Any) -> RestoredState:
     return asyncio.run(Storage.open(disk))[1]
 
 
@@ -61,7 +61,7 @@ def test_the_format_of_a_snapshot_is_this(new_disk: NewDisk) -> None:
 
 def test_files_written_in_this_format_can_be_read(new_disk: NewDisk) -> None:
     disk = new_disk({SEGMENT: bytes.fromhex(GOLDEN_SEGMENT), "snapshot": bytes.fromhex(GOLDEN_SNAPSHOT)})
-    assert opened(disk) == Restored(
+    assert opened(disk) == RestoredState(
         HardState(2, "a"),
         Snapshot(1, 1, CONFIGURATION, b"state"),
         [Entry(1, 1, 2, b"first"), Entry(2, 2, 0, b"second")],

@@ -15,7 +15,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.impl.raft import Configuration, Entry, HardState, Restored, Server, Snapshot
+from splitbrain.impl.raft import Configuration, Entry, HardState, RestoredState, Server, Snapshot
 from splitbrain.impl.storage import Storage
 
 NewDisk = Callable[..., Any]
@@ -75,7 +75,7 @@ class State:
         return replace(self, snapshot=snapshot, entries=kept if has_last_entry else ())
 
     @classmethod
-    def of(cls, restored: Restored) -> State:
+    def of(cls, restored: RestoredState) -> State:
         return cls(restored.hard_state, restored.snapshot, tuple(restored.entries))
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.raft import Configuration, Entry, HardState, Restored, Server, Snapshot
+from splitbrain.impl.raft import Configuration, Entry, HardState, RestoredState, Server, Snapshot
 from splitbrain.impl.storage import CorruptData, DiskFailed, Storage, TornTail
 
 NewDisk = Callable[..., Any]
@@ -25,12 +25,12 @@ def snapshot(index: int, term: int = 1) -> Snapshot:
     return Snapshot(index, term, CONFIGURATION, b"state at %d" % index)
 
 
-async def after_kill(disk: Any, trailing_entries: int = 10240) -> Restored:
+async def after_kill(disk: Any, trailing_entries: int = 10240) -> RestoredState:
     _, restored = await Storage.open(disk.after_kill(), trailing_entries=trailing_entries)
     return restored
 
 
-async def after_losing_all_that_is_not_durable(disk: Any, trailing_entries: int = 10240) -> Restored:
+async def after_losing_all_that_is_not_durable(disk: Any, trailing_entries: int = 10240) -> RestoredState:
     _, restored = await Storage.open(type(disk)(disk.durable), trailing_entries=trailing_entries)
     return restored
 
@@ -38,7 +38,7 @@ async def after_losing_all_that_is_not_durable(disk: Any, trailing_entries: int 
 def test_a_new_disk_holds_nothing(new_disk: NewDisk) -> None:
     async def scenario() -> None:
         storage, restored = await Storage.open(new_disk())
-        assert restored == Restored(HardState(0, None), None, [])
+        assert restored == RestoredState(HardState(0, None), None, [])
         assert storage.cut is None
 
     asyncio.run(scenario())
@@ -52,7 +52,7 @@ def test_what_was_synced_is_there_after_a_power_cut(new_disk: NewDisk) -> None:
         await storage.sync()
         storage.append(HardState(4, "b"), entries(3, 4, term=3))
         restored = await after_losing_all_that_is_not_durable(disk)
-        assert restored == Restored(HardState(3, "a"), None, entries(1, 2, term=3))
+        assert restored == RestoredState(HardState(3, "a"), None, entries(1, 2, term=3))
 
     asyncio.run(scenario())
 
@@ -223,7 +223,7 @@ def test_a_snapshot_comes_back_with_its_configuration_and_trailing_entries(new_d
         storage, _ = await Storage.open(disk, trailing_entries=3)
         storage.append(HardState(1, "a"), entries(1, 10))
         await storage.install(snapshot(8))
-        assert await after_losing_all_that_is_not_durable(disk, trailing_entries=3) == Restored(
+        assert await after_losing_all_that_is_not_durable(disk, trailing_entries=3) == RestoredState(
             HardState(1, "a"), snapshot(8), entries(6, 10)
         )
 
@@ -241,7 +241,7 @@ def test_snapshots_remove_what_they_cover_but_neither_term_nor_vote(new_disk: Ne
             await storage.install(snapshot(index))
         assert sum(len(disk.read(name)) for name in disk.names()) < size / 5
         restored = await after_losing_all_that_is_not_durable(disk, trailing_entries=0)
-        assert restored == Restored(HardState(7, "b"), snapshot(100), [])
+        assert restored == RestoredState(HardState(7, "b"), snapshot(100), [])
 
     asyncio.run(scenario())
 
@@ -269,7 +269,7 @@ def test_a_snapshot_that_the_log_contradicts_or_does_not_reach_replaces_the_log(
         storage, _ = await Storage.open(disk)
         storage.append(HardState(3, None), entries(1, 9, term=2))
         await storage.install(snapshot(index, term))
-        assert await after_kill(disk) == Restored(HardState(3, None), snapshot(index, term), [])
+        assert await after_kill(disk) == RestoredState(HardState(3, None), snapshot(index, term), [])
         storage.append(None, entries(index + 1, index + 2, term=3))
         await storage.sync()
         assert (await after_kill(disk)).entries == entries(index + 1, index + 2, term=3)
@@ -319,7 +319,7 @@ def test_segments_grow_to_their_size_and_the_log_goes_on_in_the_next(new_disk: N
         assert len(disk.names()) > 3
         assert all(len(disk.read(name)) < 300 for name in disk.names())
         restored = await after_losing_all_that_is_not_durable(disk)
-        assert restored == Restored(HardState(5, "a"), None, entries(1, 30))
+        assert restored == RestoredState(HardState(5, "a"), None, entries(1, 30))
 
     asyncio.run(scenario())
 
@@ -336,7 +336,7 @@ def test_a_removed_segment_that_a_power_cut_brings_back_is_removed_again(new_dis
         assert first not in disk.names()
         disk = new_disk({**disk.durable, first: old})
         _, restored = await Storage.open(disk)
-        assert restored == Restored(HardState(0, None), snapshot(9), [])
+        assert restored == RestoredState(HardState(0, None), snapshot(9), [])
         assert first not in disk.names()
 
     asyncio.run(scenario())

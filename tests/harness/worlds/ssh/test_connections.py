@@ -177,7 +177,7 @@ def test_one_that_is_lost_while_a_client_dials_is_an_oserror(
     async def main() -> None:
         address, port = proxies[0]._listener.getsockname()
         there = hosts.Host("web1", address, port, "root", (str(lab.key),), ("/dev/null",), strict=False)
-        remote = connection.Remote("n1", there)
+        remote = connection.SshConnection("n1", there)
         remote.get_or_open_transport()
         lab.on("web1", "ip link set eth0 down")  # nothing is answered any more
         try:

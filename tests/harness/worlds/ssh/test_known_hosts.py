@@ -8,7 +8,7 @@ from contextlib import closing, nullcontext
 import pytest
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.connection import Remote
+from splitbrain.harness.worlds.ssh.connection import SshConnection
 from splitbrain.harness.worlds.ssh.host import Host
 
 PORT = 2222
@@ -57,7 +57,7 @@ def test_markers_wildcards_and_certificates(lines, hostname, error, keys, lab, r
     host = Host("web1", lab.address("web1"), PORT, "root", (str(lab.key),), (str(known),), key_alias=hostname)
 
     async def connect() -> None:
-        with closing(Remote("n1", host)) as remote:
+        with closing(SshConnection("n1", host)) as remote:
             assert remote.get_or_open_transport().is_authenticated()
 
     with pytest.raises(SetupError, match=error) if error else nullcontext():
