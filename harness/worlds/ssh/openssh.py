@@ -44,9 +44,9 @@ _DESTINATION = re.compile(
 
 
 class JumpHostLoopError(SetupError):
-    """An error raised when a host is configured as its own jump host.
+    """An error raised when a host's jump hosts form a loop, or exceed the limits on nesting or hops.
 
-    This happens to a bastion if ProxyJump is set under `Host *`.
+    For example, a bastion becomes its own jump host if ProxyJump is set under `Host *`.
     """
 
 
