@@ -73,7 +73,7 @@ class ResourceLimiter:
         self.paused = False
         """Whether a pause fault has stopped the processes. Throttling is suspended meanwhile."""
 
-    def set(self, scarcity: ResourceLimits) -> None:
+    def set_limits(self, scarcity: ResourceLimits) -> None:
         """Replace the current limits with `scarcity`. Raises OSError."""
         import resource  # few nodes need it
 

@@ -44,7 +44,7 @@ class Clock:
         """The milliseconds until `tick` is next due, or None if the clock is not skewed."""
         return round(TICK_SECONDS * 1000) if self.is_skewed else None
 
-    def set(self, skew: Skew) -> None:
+    def set_skew(self, skew: Skew) -> None:
         """Apply `skew` to the wall clock of all processes on the node.
 
         Raises vdso.ClockUnsupported if their clocks cannot be skewed.

@@ -63,7 +63,7 @@ class ClockUnsupported(Exception):
     """An error raised when the clock of a process, or of any process on this machine, cannot be skewed."""
 
 
-class _Layout(NamedTuple):
+class _VdsoLayout(NamedTuple):
     """The layout of this kernel's 64-bit vDSO. Offsets are relative to its first page."""
 
     image: bytes
@@ -75,7 +75,7 @@ class _Layout(NamedTuple):
 
 
 @cache
-def _read_layout() -> _Layout:
+def _read_layout() -> _VdsoLayout:
     """Return the layout of this kernel's vDSO. Raises ClockUnsupported if it cannot be patched."""
     if platform.machine() != "x86_64":
         raise ClockUnsupported(f"clock faults need x86-64, and this machine is {platform.machine()}")
@@ -93,7 +93,7 @@ def _read_layout() -> _Layout:
         raise ClockUnsupported(f"the kernel's vDSO has no {', '.join(sorted(missing))}")
     if len(image) - room < VARIABLES.size + len(CODE):
         raise ClockUnsupported("the kernel's vDSO leaves no room behind its functions")
-    return _Layout(image, places, room, image.index(_SYSCALL, min(places.values())))
+    return _VdsoLayout(image, places, room, image.index(_SYSCALL, min(places.values())))
 
 
 def _parse_elf_symbols(image: bytes) -> tuple[dict[str, int], int]:
@@ -217,16 +217,16 @@ def patch(process: int, skew: Skew, since_ns: int) -> None:
     try:
         with ptrace.stop_process(process) as threads:
             for thread in threads:
-                if _is_inside_patch(thread, process):
+                if _is_at_unsafe_instruction(thread, process):
                     with ptrace.block_signals(thread, signal.SIGTRAP):
-                        while _is_inside_patch(thread, process):
+                        while _is_at_unsafe_instruction(thread, process):
                             ptrace.run(thread, step=True)
             write_patch(process, threads[0], skew, since_ns)
     except PermissionError as error:
         raise _make_ptrace_denied_error(error) from error
 
 
-def _is_inside_patch(thread: int, process: int) -> bool:
+def _is_at_unsafe_instruction(thread: int, process: int) -> bool:
     """Return whether the thread has stopped at an instruction where patching the vDSO is unsafe.
 
     It is unsafe in the bytes that the patch overwrites, and in the code that reads the skew's parameters.

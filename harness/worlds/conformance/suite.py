@@ -335,16 +335,19 @@ class Probes:
             others = [self.cluster.address(b) for b in nodes if a != b]
             await asyncio.gather(*(self.ask(a, "send", address, tag + a, 5) for address in others))
 
-        async def find_arrivals() -> set[Link]:
+        async def find_links_with_arrivals() -> set[Link]:
             counts = await asyncio.gather(*(self.ask(node, "received") for node in nodes))
             received = dict(zip(nodes, counts, strict=True))
             return {(a, b) for a in nodes for b in nodes if received[b].get(tag + a)}
 
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
-        while not await find_arrivals() >= set(at_least) and asyncio.get_running_loop().time() < deadline:
+        while (
+            not await find_links_with_arrivals() >= set(at_least)
+            and asyncio.get_running_loop().time() < deadline
+        ):
             pass
         await asyncio.sleep(SILENCE_SECONDS)
-        return await find_arrivals()
+        return await find_links_with_arrivals()
 
     async def assert_passing(self, links: Collection[Link]) -> None:
         """Assert that datagrams arrive on these links and on no other."""

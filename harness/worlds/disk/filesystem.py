@@ -96,7 +96,7 @@ class FileSystem:
             fuse.SETATTR: self._set_attributes,
             fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.node).path())),
             fuse.SYMLINK: self._make_symlink,
-            fuse.MKNOD: self._make_file_node,
+            fuse.MKNOD: self._handle_mknod,
             fuse.MKDIR: self._make_directory,
             fuse.UNLINK: self._remove_file,
             fuse.RMDIR: self._remove_directory,
@@ -222,7 +222,7 @@ class FileSystem:
         os.symlink(_decode_name(request.body, len(os.fsencode(name)) + 1), path)
         return self._record_creation(request, directory, name, path)[1]
 
-    def _make_file_node(self, request: Request) -> bytes:
+    def _handle_mknod(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 16)
         os.mknod(path, *_MAKE.unpack_from(request.body))
         return self._record_creation(request, directory, name, path)[1]
@@ -270,7 +270,7 @@ class FileSystem:
             file.hidden_links -= 1
             if not file.names:
                 del self._known[inode]  # another file may get this number
-                self._forget_if_unused(file)
+                self._forget_file_if_unused(file)
 
         return lambda: os.rename(hidden_path, path), commit
 
@@ -285,7 +285,7 @@ class FileSystem:
         os.rmdir(path)
         if (directory := self._known.pop(status.st_ino, None)) is not None:  # another one may get this number
             directory.names.clear()
-            self._forget_if_unused(directory)
+            self._forget_file_if_unused(directory)
 
         def recreate_directory() -> None:
             os.mkdir(path)
@@ -361,10 +361,10 @@ class FileSystem:
         if not file.opened:
             os.close(file.handle)
             file.handle = -1
-            self._forget_if_unused(file)
+            self._forget_file_if_unused(file)
         return b""
 
-    def _forget_if_unused(self, file: _File) -> None:
+    def _forget_file_if_unused(self, file: _File) -> None:
         """Forget the file if it has no links and is not open, since the kernel cannot refer to it again."""
         if not file.names and not file.opened and file.number != fuse.ROOT:
             del self._files[file.number]

@@ -94,7 +94,7 @@ class Disk:
 
     def cut_power(self) -> None:
         """Fail all pending and future operations, and unmount the disk."""
-        self._call_on_thread(self._abort_session)
+        self._call_on_thread(self._abort_fuse_session)
         self._unmount()
 
     def lose_unsynced_changes(self) -> None:
@@ -102,7 +102,7 @@ class Disk:
 
         The disk must be unmounted, and no process may be running on the node.
         """
-        self._call_on_thread(self._discard_unsynced)
+        self._call_on_thread(self._lose_unsynced_changes)
 
     def make_all_durable(self) -> None:
         """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
@@ -116,19 +116,19 @@ class Disk:
         self._room = self._random.randrange(LEFT_BYTES)
         self._condition = condition
 
-    def set_trap(self, step: CrashStep, cut: Callable[[], None]) -> None:
+    def set_crash_point(self, step: CrashStep, cut: Callable[[], None]) -> None:
         """Arrange for a power cut during the next fsync.
 
         When that fsync reaches `step`, the callback `cut` is called on the disk's thread.
         """
-        self._call_on_thread(lambda: self._set_crash_point(_CrashPoint(step, cut)))
+        self._call_on_thread(lambda: self._store_crash_point(_CrashPoint(step, cut)))
 
-    def clear_trap(self) -> None:
-        """Cancel the power cut that `set_trap` scheduled.
+    def clear_crash_point(self) -> None:
+        """Cancel the power cut that `set_crash_point` scheduled.
 
         If the power was already cut, it stays off, and `has_no_power` remains true.
         """
-        self._call_on_thread(lambda: self._set_crash_point(None))
+        self._call_on_thread(lambda: self._store_crash_point(None))
 
     def _unmount(self) -> None:
         """Unmount the disk, if it is mounted.
@@ -173,34 +173,34 @@ class Disk:
                 else:
                     done.put(None)
             elif ready and self._session is not None and not self._session.serve_one_request():
-                self._abort_session()
+                self._abort_fuse_session()
             left = None if self._session is None else self._session.run_due_callbacks()
             if self.has_no_power:
-                self._abort_session()
+                self._abort_fuse_session()
 
     def _mount(self) -> None:
-        self._abort_session()
+        self._abort_fuse_session()
         self._trap = None
         os.chdir(self._path)  # before mounting, so that this thread sees the backing directory
         self._session = fuse.Session(self._path, self._handlers)
         self._poll.register(self._session.device, select.POLLIN)
 
-    def _abort_session(self) -> None:
+    def _abort_fuse_session(self) -> None:
         if self._session is not None:
             self._poll.unregister(self._session.device)
             self._session.close()
             self._session = None
             self._filesystem.close()
 
-    def _discard_unsynced(self) -> None:
+    def _lose_unsynced_changes(self) -> None:
         self._filesystem.lose_unsynced_changes(self._random)
         self.has_no_power = False
 
     def _make_all_durable(self) -> None:
-        self._abort_session()
+        self._abort_fuse_session()
         self._filesystem.make_all_durable()
 
-    def _set_crash_point(self, trap: _CrashPoint | None) -> None:
+    def _store_crash_point(self, trap: _CrashPoint | None) -> None:
         self._trap = trap
 
     def _trigger_crash_point(self, trap: _CrashPoint) -> None:

@@ -148,17 +148,17 @@ class AdoptedCluster(ContainerCluster):
         self._closed = True
         for task in self._restart_watchers:
             task.cancel()
-        await self._close_clients()
+        await self._close_client_hosts()
         for host in self._hosts.values():
             host.close()
         if self._hub is not None:
             self._hub.close()
         try:
-            await run_on_thread(self._await_containers_restored)
+            await run_on_thread(self._await_cleanup_and_remove_hub)
         finally:
             self._engine.close()
 
-    def _await_containers_restored(self) -> None:
+    def _await_cleanup_and_remove_hub(self) -> None:
         """Wait until the helper container (the hub) has undone all faults.
 
         Then verify that the nodes' containers are running, and remove the hub.

@@ -58,5 +58,5 @@ def build(engine: Engine, name: str, dockerfile: Path, report: Callable[[str], N
         if sign in output and not has_begun:
             raise BuildKitUnavailable(reason)
     if "no space left on device" in output:
-        raise SetupError(engine.describe_refusal(f"build the image {name}", output))
+        raise SetupError(engine.format_engine_error(f"build the image {name}", output))
     raise SetupError(f"{dockerfile} cannot be built:\n{output}")

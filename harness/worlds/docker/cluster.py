@@ -142,7 +142,7 @@ class Docker:
         with closing(Engine()) as engine:
             if engine.url not in _disks_missing:
                 try:
-                    _disks_missing[engine.url] = self._probe_engine_host(engine, "disks", _WITH_DISKS)
+                    _disks_missing[engine.url] = self._probe_fault_support(engine, "disks", _WITH_DISKS)
                 except SetupError as error:  # the engine's host may not have /dev/fuse
                     _disks_missing[engine.url] = str(error)
             return _disks_missing[engine.url]
@@ -151,11 +151,11 @@ class Docker:
         with closing(Engine()) as engine:
             if engine.url not in _probed:
                 _probed[engine.url] = _SupportedFeatures(
-                    *self._probe_engine_host(engine, "probe", {"cap_add": ["NET_ADMIN"]})
+                    *self._probe_fault_support(engine, "probe", {"cap_add": ["NET_ADMIN"]})
                 )
             return _probed[engine.url]
 
-    def _probe_engine_host(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
+    def _probe_fault_support(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
         """Test which faults the Docker engine's machine supports, and return the test's decoded JSON output.
 
         The test runs in a temporary container, with the privileges in `rights`. `what` is the argument of the
@@ -163,7 +163,7 @@ class Docker:
         """
         own = images.build_default_image(engine, self.tell)
         command, host = own.build_module_command("hub", what), {"network_mode": "none", **rights}
-        hub = engine.start(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
+        hub = engine.start_container(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
         try:
             return json.loads(hub.read_line())
         except EOFError:
@@ -198,7 +198,9 @@ class Docker:
             if (named := self.options["image"]) is not None:
                 image = await run_on_thread(images.extend_user_image, engine, own, named, self.tell)
             elif containers is None:
-                image = await run_on_thread(images.add_packages, engine, own, self.packages, self.tell)
+                image = await run_on_thread(
+                    images.build_image_with_packages, engine, own, self.packages, self.tell
+                )
         except BaseException:
             engine.close()
             raise
@@ -330,7 +332,7 @@ class DockerCluster(ContainerCluster):
         if self._closed:
             return
         self._closed = True
-        await self._close_clients()
+        await self._close_client_hosts()
         await self._kill_nodes()
         if self._hub is not None:
             self._hub.close()
@@ -401,7 +403,7 @@ class DockerCluster(ContainerCluster):
             ) from error
 
     def _build_python_command(self, node: str, code: str) -> Sequence[str]:
-        return self._image.build_code_command(code)
+        return self._image.build_python_command(code)
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None

@@ -23,7 +23,7 @@ def list_context_files(dockerfile: Path) -> Iterator[str]:
 
     The paths are relative to the Dockerfile's directory. Raises SetupError for a bad pattern.
     """
-    rules = _read_rules(dockerfile)
+    rules = _read_ignore_rules(dockerfile)
     context = dockerfile.parent
 
     def walk_directory(directory: str) -> Iterator[str]:
@@ -48,7 +48,7 @@ def _is_one_prefix_of_other(one: str, other: str) -> bool:
     return one.startswith(other) or other.startswith(one)
 
 
-def _read_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
+def _read_ignore_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
     """Parse the .dockerignore file, and return a (regular expression, prefix) pair for each pattern.
 
     The prefix is None for a pattern that excludes files. For a `!` pattern, which includes them again, it is

@@ -99,11 +99,11 @@ class Engine:
             yield
         except self._errors.DockerException as error:
             why = getattr(error, "explanation", None) or str(error)
-            raise SetupError(self.describe_refusal(what, why)) from error
+            raise SetupError(self.format_engine_error(what, why)) from error
         except OSError as error:  # includes the exceptions of requests
             raise SetupError(f"the Docker engine at {self.url} does not answer: {error}") from error
 
-    def describe_refusal(self, what: str, why: str) -> str:
+    def format_engine_error(self, what: str, why: str) -> str:
         """Return the message that the engine cannot do `what`, with a remedy if the cause is known."""
         if "no space left on device" in why:
             return (
@@ -188,7 +188,7 @@ class Engine:
 
     # --- Containers
 
-    def start(
+    def start_container(
         self, run: str, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> AttachedStreams:
         """Create and start a container, and return its attached standard streams.

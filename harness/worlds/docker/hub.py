@@ -101,7 +101,9 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
                 case "expect" if bridge is not None:
                     bridge.expect_restart(request["node"])
                 case "found" if bridge is not None:
-                    bridge.set_ports(request["node"], _find_ports(request["pid"]) if request["pid"] else [])
+                    bridge.set_ports(
+                        request["node"], _find_bridge_ports(request["pid"]) if request["pid"] else []
+                    )
                 case op:
                     raise OSError(f"unknown request {op!r}")
         except (NftablesError, OSError) as error:
@@ -127,7 +129,7 @@ def _receive_request(control: socket.socket) -> bytes:
         return b""
 
 
-def _find_ports(pid: int) -> list[Port]:
+def _find_bridge_ports(pid: int) -> list[Port]:
     """Return the ports through which the process `pid` is attached to this machine's network bridges.
 
     Each is the near end of a veth pair whose other end is in the process's network namespace.

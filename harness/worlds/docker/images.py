@@ -59,9 +59,9 @@ class Image:
             f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); "
             f"from {package} import {module}; {module}.main()"
         )
-        return [*self.build_code_command(code), *arguments]
+        return [*self.build_python_command(code), *arguments]
 
-    def build_code_command(self, code: str) -> list[str]:
+    def build_python_command(self, code: str) -> list[str]:
         """Return the command line that runs the Python source `code` in a container of this image.
 
         It uses the Python that splitbrain added to the image, and ignores the image's own packages.
@@ -82,7 +82,7 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
     It has no base image. It consists of files from this machine: Python, basic tools and splitbrain.
     """
     try:
-        sources, programs = bundle.list_sources(), bundle.list_programs()
+        sources, programs = bundle.list_sources(), bundle.list_runtime_files()
         name = f"{_OWN}:{bundle.fingerprint([*programs, *sources])}"
         if not engine.has_image(name):
             loader, libraries = bundle.find_libraries(programs)
@@ -101,12 +101,14 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
     return Image(name, "", dict(os.environ), loader, tuple(directories))
 
 
-def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Callable[[str], None]) -> Image:
+def build_image_with_packages(
+    engine: Engine, base: Image, names: Sequence[str], report: Callable[[str], None]
+) -> Image:
     """Return a copy of the default image `base` that also has the Python packages `names`.
 
     Their dependencies are included. The copy is built only if it does not exist yet.
     """
-    if not (files := packages.list_files_with_dependencies(packages.require(names))):
+    if not (files := packages.list_files_with_dependencies(packages.require_installed(names))):
         return base
     paths = [path for path, _ in files]
     name = f"{base.name}-{bundle.fingerprint(paths)}"
@@ -209,7 +211,7 @@ def _build_image(
             lines.append(line)
             report_throttled(line)
     if error is not None and "no space left on device" in error:
-        raise SetupError(engine.describe_refusal(f"build the image {name}", error))
+        raise SetupError(engine.format_engine_error(f"build the image {name}", error))
     if error is not None:
         last = "\n".join(lines[-20:])
         raise SetupError(f"the image {name} cannot be built: {error.strip()}\n{last}")

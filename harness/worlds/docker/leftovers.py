@@ -60,7 +60,7 @@ def clean(engine: Engine) -> Iterator[str]:
 def _remove_leftover_firewall_rules(engine: Engine) -> Iterator[str]:
     own = images.build_default_image(engine, lambda line: None)
     host = {"network_mode": "host", "cap_add": ["NET_ADMIN"]}
-    sweeper = engine.start(
+    sweeper = engine.start_container(
         uuid.uuid4().hex[:8], HUB, own.name, own.build_module_command("hub", "sweep"), host=host
     )
     found = json.loads(sweeper.read_line())

@@ -60,7 +60,7 @@ class LocalEngine:
         That function returns the exit status. It sees the exit even if the container restarts right away.
         """
         began = time.time()
-        response = self._open_response("POST", f"/containers/{container}/wait", timeout=None)
+        response = self._send_request_and_open_response("POST", f"/containers/{container}/wait", timeout=None)
 
         def wait_for_exit() -> int:
             with _convert_http_errors():
@@ -77,7 +77,10 @@ class LocalEngine:
         """Return the status of the container's last exit after `since`, according to the engine's events."""
         filters = json.dumps({"container": [container], "event": ["die"]})
         query = urlencode({"since": f"{since:.9f}", "until": f"{time.time():.9f}", "filters": filters})
-        with self._open_response("GET", f"/events?{query}") as response, _convert_http_errors():
+        with (
+            self._send_request_and_open_response("GET", f"/events?{query}") as response,
+            _convert_http_errors(),
+        ):
             died = [json.loads(line) for line in response.read().splitlines() if line]
         return int(died[-1]["Actor"]["Attributes"].get("exitCode", 0)) if died else 0
 
@@ -92,7 +95,9 @@ class LocalEngine:
         """
         beginning = {"tail": "0"} if since is None else {"since": since}
         query = urlencode({"follow": "1", "stdout": "1", "stderr": "1", **beginning})
-        response = self._open_response("GET", f"/containers/{container}/logs?{query}", timeout=None)
+        response = self._send_request_and_open_response(
+            "GET", f"/containers/{container}/logs?{query}", timeout=None
+        )
         with _convert_http_errors():
             if terminal:
                 while data := response.read1(_CHUNK_BYTES):
@@ -110,7 +115,9 @@ class LocalEngine:
         """Start a command that `exec_create` prepared, and return an iterator of (file descriptor,
         output)."""
         return _read_frames(
-            self._open_response("POST", f"/exec/{exec_id}/start", {"Detach": False, "Tty": False}, None)
+            self._send_request_and_open_response(
+                "POST", f"/exec/{exec_id}/start", {"Detach": False, "Tty": False}, None
+            )
         )
 
     def exec_inspect(self, exec_id: str) -> Any:
@@ -119,12 +126,12 @@ class LocalEngine:
     def _request(
         self, method: str, path: str, body: Any = None, timeout: float | None = _TIMEOUT_SECONDS
     ) -> Any:
-        response = self._open_response(method, path, body, timeout)
+        response = self._send_request_and_open_response(method, path, body, timeout)
         with response, _convert_http_errors():
             data = response.read()
         return json.loads(data) if data else None
 
-    def _open_response(
+    def _send_request_and_open_response(
         self, method: str, path: str, body: Any = None, timeout: float | None = _TIMEOUT_SECONDS
     ) -> http.client.HTTPResponse:
         connection = _UnixSocketConnection("docker", timeout=timeout)

@@ -26,7 +26,7 @@ def main() -> None:
     interface = Path("/sys/class/net/eth0")
     port = int((interface / "iflink").read_text()), (interface / "address").read_text().strip()
     faults = PowerAndDiskFaults("data") if disk else None
-    framing.serve(port, lambda control: init.serve(control, init.spawn_as_user_using_root, faults))
+    framing.serve(port, lambda control: init.serve(control, init.chown_home_and_spawn_as_user, faults))
 
 
 if __name__ == "__main__":

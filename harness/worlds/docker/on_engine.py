@@ -111,7 +111,7 @@ class ContainerCluster(DiskFaultCluster):
     def _start_and_attach(
         self, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> AttachedStreams:
-        attached = self._engine.start(self.run_name, role, image, command, **settings)
+        attached = self._engine.start_container(self.run_name, role, image, command, **settings)
         attached.log = self._directory / "docker.log"
         self._attached[role] = attached
         return attached
@@ -151,10 +151,10 @@ class ContainerCluster(DiskFaultCluster):
         self, node: str, peers: Sequence[str], spared: Sequence[int]
     ) -> Sequence[Connection]:
         return await run_on_thread(
-            self._reset_from_container, node, json.dumps({"peers": peers, "spared": spared})
+            self._reset_connections_from_sidecar, node, json.dumps({"peers": peers, "spared": spared})
         )
 
-    def _reset_from_container(self, node: str, order: str) -> Sequence[Connection]:
+    def _reset_connections_from_sidecar(self, node: str, order: str) -> Sequence[Connection]:
         """Reset the node's TCP connections from a temporary container in its network, and return them.
 
         `order` is the argument of the program `links.reset`, which selects the connections. The node's own
@@ -187,7 +187,7 @@ class ContainerCluster(DiskFaultCluster):
         # A process in the hub's network namespace reaches the bridge directly. Its packets are not forwarded,
         # so cuts do not affect them. A rootless or remote engine needs the relay.
         if self._hub_network != hub.read_network_namespace_id():
-            sock = await run_on_thread(self._open_relay, self.address(node), port)
+            sock = await run_on_thread(self._open_connection_through_hub, self.address(node), port)
         else:
             sock = dial_guard.ClusterNetworkSocket(socket.AF_INET, socket.SOCK_STREAM)
         try:
@@ -199,7 +199,7 @@ class ContainerCluster(DiskFaultCluster):
             sock.close()
             raise
 
-    def _open_relay(self, address: str, port: int) -> socket.socket:
+    def _open_connection_through_hub(self, address: str, port: int) -> socket.socket:
         """Open a TCP connection to a node, relayed by a process in the helper container (the hub).
 
         The hub can reach the nodes' network even where the harness cannot.

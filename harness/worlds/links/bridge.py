@@ -95,7 +95,7 @@ class Bridge:
         changed."""
         before, self._cut = self._cut, [(sender, receiver) for sender, receiver in links]
         try:
-            self._apply_rules()
+            self._apply_nftables_rules()
         except NftablesError:
             self._cut = before
             raise
@@ -112,7 +112,7 @@ class Bridge:
         self._shapes = shapes
         if self._queues is None:
             self._update_switch()
-        self._apply_rules()
+        self._apply_nftables_rules()
         if self._queues is not None and self._switch is not None:
             self._switch.configure([])
 
@@ -124,7 +124,7 @@ class Bridge:
         if not self._expected:
             self._known = {name for _, name in socket.if_nameindex()}
         self._expected.add(node)
-        self._apply_rules()
+        self._apply_nftables_rules()
 
     def set_ports(self, node: int, ports: Sequence[Port]) -> None:
         """Record the new ports of a node, and apply the current cuts and shapes to them."""
@@ -159,7 +159,7 @@ class Bridge:
         chosen = {
             (port, end, shape["protocol"]): queues.add(end, shape, port)
             for shape, links in shapes
-            for port, _, end in self._list_routes(links)
+            for port, _, end in self._list_routes_of_links(links)
             if end in there
         }
         if self._has_netem is None and chosen:
@@ -179,12 +179,12 @@ class Bridge:
         cut = set(self._cut)
         self._switch.configure(
             [
-                (shape, self._list_routes([link for link in links if tuple(link) not in cut]))
+                (shape, self._list_routes_of_links([link for link in links if tuple(link) not in cut]))
                 for shape, links in self._shapes
             ]
         )
 
-    def _list_routes(self, links: Sequence[Link]) -> list[Route]:
+    def _list_routes_of_links(self, links: Sequence[Link]) -> list[Route]:
         return [
             (port.name, end.address, end.name)
             for sender, receiver in links
@@ -194,17 +194,17 @@ class Bridge:
 
     # --- The rules
 
-    def _apply_rules(self) -> None:
+    def _apply_nftables_rules(self) -> None:
         commands = "".join(f"flush chain {self._table} {name}\n" for name in ("carried", "queued", "new"))
         commands += f"flush set {self._table} cut\n"
-        if pairs := _format_port_pairs(self._list_routes(self._cut)):
+        if pairs := _format_port_pairs(self._list_routes_of_links(self._cut)):
             commands += f"add element {self._table} cut {{ {pairs} }}\n"
         if self._queues is None:
             for protocol in sorted({shape["protocol"] for shape, _ in self._shapes}):
                 links = [
                     link for shape, some in self._shapes if shape["protocol"] == protocol for link in some
                 ]
-                if pairs := _format_port_pairs(self._list_routes(links)):
+                if pairs := _format_port_pairs(self._list_routes_of_links(links)):
                     rule = f"{_format_protocol_match(protocol)} iifname . oifname {{ {pairs} }} drop"
                     commands += f"add rule {self._table} carried {rule}\n"
         for protocol in sorted({protocol for _, _, protocol in self._queues or ()}):

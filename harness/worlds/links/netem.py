@@ -122,15 +122,17 @@ class Queues:
 
 def remove_queues(handle: str) -> None:
     """Remove the queues with this handle from all interfaces. Raises OSError."""
-    while interfaces := _find_interfaces(handle):
+    while interfaces := _find_interfaces_with_qdisc(handle):
         try:
             _run_tc([f"qdisc del dev {interface} root" for interface in sorted(interfaces)])
         except OSError:
-            if _find_interfaces(handle) == interfaces:  # retry only if an interface vanished meanwhile
+            if (
+                _find_interfaces_with_qdisc(handle) == interfaces
+            ):  # retry only if an interface vanished meanwhile
                 raise
 
 
-def _find_interfaces(handle: str) -> set[str]:
+def _find_interfaces_with_qdisc(handle: str) -> set[str]:
     """Return the interfaces that have a queue with this handle."""
     if shutil.which("tc") is None:
         return set()

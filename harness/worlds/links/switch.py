@@ -157,7 +157,7 @@ class _PacketForwarder:
         unwanted = []
         for sock, port in list(self.senders.items()):
             if port in wanted:
-                _attach_filter(sock, wanted.pop(port))
+                _attach_mac_address_filter(sock, wanted.pop(port))
             else:
                 del self.senders[sock]
                 unwanted.append(sock)
@@ -267,12 +267,12 @@ def _open_capture_socket(port: str, addresses: Iterable[bytes]) -> socket.socket
     sock = _open_packet_socket(port, 0)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
-    _attach_filter(sock, addresses)
+    _attach_mac_address_filter(sock, addresses)
     sock.bind((port, _ETH_P_ALL))
     return sock
 
 
-def _attach_filter(sock: socket.socket, addresses: Iterable[bytes]) -> None:
+def _attach_mac_address_filter(sock: socket.socket, addresses: Iterable[bytes]) -> None:
     """Attach a BPF filter (socket(7)) that passes only non-ARP packets for the given MAC addresses.
 
     The filter compares only the last four bytes of an address, so it may pass a few other packets too. That

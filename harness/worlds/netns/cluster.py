@@ -335,7 +335,7 @@ class NetnsCluster(DiskFaultCluster):
         return await self._hub.request(message, fds)
 
     async def close(self) -> None:
-        await self._close_clients()
+        await self._close_client_hosts()
         for host in self._hosts.values():
             host.close()
         if self._hub is not None:

@@ -257,7 +257,7 @@ def _close_fds_except(*keep: int) -> None:
         first = fd + 1
 
 
-def _connect_nodes(pids: Sequence[int], addresses: Sequence[str]) -> None:
+def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str]) -> None:
     """Create the bridge, and a veth pair from it to the network namespace of each process."""
     # pyroute2 takes 0.1 s and 20 MB, so it is imported only after the nodes were forked. Its `__init__` is
     # skipped, because loading its databases and DHCP client would double that time.
@@ -337,11 +337,11 @@ class Hub:
                 if error := json.loads(os.read(ready_read, 4096)):
                     raise OSError(*error)
             os.close(ready_read)
-        _connect_nodes([pid for pid, _ in started], [node["address"] for node in nodes])
+        _create_bridge_and_veth_pairs([pid for pid, _ in started], [node["address"] for node in nodes])
         self.bridge = _open_bridge(len(nodes))
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
 
-    def start_clients(
+    def spawn_client_host(
         self, at: int | None, argv: Sequence[str], env: Mapping[str, str], fds: Sequence[int]
     ) -> None:
         """Start the process in which clients run.
@@ -385,7 +385,7 @@ class Hub:
                         with _suspend_auto_reaping():
                             self.bridge.shape(request["shapes"])
                     case "clients":
-                        self.start_clients(request["at"], request["argv"], request["env"], fds)
+                        self.spawn_client_host(request["at"], request["argv"], request["env"], fds)
                     case op:
                         raise OSError(f"unknown request {op!r}")
             except (NftablesError, OSError) as error:

@@ -123,7 +123,7 @@ class _ClientRegistry:
             await self._slots.acquire()
             thread = _WorkerThread()
             made = thread.submit(partial(factory, *arguments))
-            watch = asyncio.create_task(self._release_constructor_slot(thread, made))
+            watch = asyncio.create_task(self._release_semaphore_after_constructor(thread, made))
             self._watched.add(watch)
             watch.add_done_callback(self._watched.discard)
             try:
@@ -136,7 +136,9 @@ class _ClientRegistry:
         kind = type(client)
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
-    async def _release_constructor_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
+    async def _release_semaphore_after_constructor(
+        self, thread: _WorkerThread, made: asyncio.Future[Any]
+    ) -> None:
         """Let another client be constructed, as soon as this client's constructor has finished or gone idle.
 
         A semaphore limits how many constructors use the CPU at a time, and this releases one of its slots.
@@ -166,7 +168,7 @@ class _ClientRegistry:
         close = getattr(client, "close", None)
         try:
             if thread is not None and thread.is_busy:
-                _close_on_thread(thread, client)
+                _close_client_on_thread(thread, client)
             elif close is not None:
                 ending = close() if thread is None else await thread.submit(close)
                 if inspect.isawaitable(ending):
@@ -182,11 +184,11 @@ def _close_cancelled_client(thread: _WorkerThread, made: asyncio.Future[Any]) ->
     """Clean up after a client's creation was cancelled: stop its thread, and close the client if it
     exists."""
     if not made.cancelled() and made.exception() is None:
-        _close_on_thread(thread, made.result())
+        _close_client_on_thread(thread, made.result())
     thread.stop()
 
 
-def _close_on_thread(thread: _WorkerThread, client: Any) -> None:
+def _close_client_on_thread(thread: _WorkerThread, client: Any) -> None:
     """Queue the client's `close` on its thread, and ignore the result."""
     close = getattr(client, "close", None)
     if close is not None and not inspect.iscoroutinefunction(close):

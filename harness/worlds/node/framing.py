@@ -75,7 +75,7 @@ class HarnessTunnelEnd:
         self._responses = threading.Thread(target=self._forward_responses, daemon=True)
         self._responses.start()
 
-    def wait(self) -> None:
+    def wait_closed(self) -> None:
         """Block until both sides have closed the stream."""
         self._responses.join()
 
@@ -143,7 +143,7 @@ def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> N
     os.dup2(2, 1)
     end = _NodeTunnelEnd(inner, outlet)
     end.send_frame(0, json.dumps(greeting).encode())
-    threading.Thread(target=end.relay, daemon=True).start()
+    threading.Thread(target=end.relay_frames, daemon=True).start()
     serve_control(control)
 
 
@@ -166,7 +166,7 @@ class _NodeTunnelEnd:
         while data:
             data = data[os.write(self._outlet, data) :]
 
-    def relay(self) -> None:
+    def relay_frames(self) -> None:
         """Relay frames until the connection to the harness ends, then shut down the control socket."""
         self._poll.register(0, select.POLLIN)
         self._poll.register(self._inner, select.POLLIN)

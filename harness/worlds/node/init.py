@@ -223,10 +223,10 @@ class _InitProcess:
                 _await_thread_states("running", lambda state: state not in "T")
                 self._limiter.paused = False
             case "starve":
-                self._limiter.set(resources.ResourceLimits(**request["scarcity"]))
+                self._limiter.set_limits(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
-                self._call_with_clock(lambda clock: clock.set(skew))
+                self._call_with_clock(lambda clock: clock.set_skew(skew))
             case "time":
                 main = self._find_pid(request["id"])
                 return None if main is None else self._call_with_clock(lambda clock: clock.read_time(main))
@@ -408,7 +408,7 @@ def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fd
     return spawn_forked(argv, {**env, **_make_user_environment(ids)}, fds, preexec_fn=switch_user)
 
 
-def spawn_as_user_using_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
+def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
     """Start a program as `user`, after giving the node's files to that user. Requires real root."""
     import pwd
 

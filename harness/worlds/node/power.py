@@ -74,9 +74,9 @@ class PowerAndDiskFaults:
             case "written":
                 return self._disk.was_written
             case "trap" if request["step"] is None:
-                self._disk.clear_trap()
+                self._disk.clear_crash_point()
             case "trap":
-                self._disk.set_trap(request["step"], self._cut_power_now)
+                self._disk.set_crash_point(request["step"], self._cut_power_now)
             case op:
                 raise Refused(f"unknown request {op!r}")
         return None

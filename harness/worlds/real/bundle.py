@@ -67,7 +67,7 @@ def list_sources(*packages: str) -> list[str]:
 
 
 @cache
-def list_programs() -> tuple[str, ...]:
+def list_runtime_files() -> tuple[str, ...]:
     """Return the paths of the files to copy to nodes: Python, its standard library, a shell and basic tools.
 
     The shared libraries that they need are not included.

@@ -69,7 +69,7 @@ class ClientHost:
                 "module that can be imported, and its arguments plain data"
             ) from error
         number = next(self._numbers)
-        methods = await self._request("make", number, order)
+        methods = await self._send_and_await_response("make", number, order)
         members = {method: _make_proxy_method(method) for method in methods}
         return type(name, (_ClientProxy,), {**members, "close": _ClientProxy.close})(self, number)
 
@@ -95,13 +95,13 @@ class ClientHost:
         self._fail_pending_calls(Indeterminate(why))
 
     async def call(self, client: int, method: str, arguments: Any, keywords: Any) -> Any:
-        return await self._request("call", client, method, arguments, keywords)
+        return await self._send_and_await_response("call", client, method, arguments, keywords)
 
     async def close_client(self, client: int) -> None:
         if self._lost is None:
-            await self._request("close", client)
+            await self._send_and_await_response("close", client)
 
-    async def _request(self, kind: str, *order: Any) -> Any:
+    async def _send_and_await_response(self, kind: str, *order: Any) -> Any:
         if self._lost is not None:
             raise Disconnected(self._lost)
         call = next(self._numbers)

@@ -181,10 +181,12 @@ class RealCluster(ABC):
             if self.running(one) and self.running(other):
                 peers.setdefault(one, set()).add(other)
                 peers.setdefault(other, set()).add(one)
-        results = await asyncio.gather(*(self._reset_on_node(node, others) for node, others in peers.items()))
+        results = await asyncio.gather(
+            *(self._reset_connections_to_nodes(node, others) for node, others in peers.items())
+        )
         return len({str(stream) for found in results for stream in found})
 
-    async def _reset_on_node(self, node: str, others: Iterable[str]) -> Sequence[Connection]:
+    async def _reset_connections_to_nodes(self, node: str, others: Iterable[str]) -> Sequence[Connection]:
         """Reset the node's connections to `others`, and return them."""
         addresses = sorted({address for other in others for address in self._list_all_addresses(other)})
         try:
@@ -200,7 +202,7 @@ class RealCluster(ABC):
         Connections on the `spared` ports are left alone. The node's init does the work itself, because on a
         slow host starting a process takes longer than the fault lasts.
         """
-        return await self._hosts[node].reset(peers, spared)
+        return await self._hosts[node].reset_connections(peers, spared)
 
     def _list_all_addresses(self, node: str) -> set[str]:
         """Return every address at which other nodes may reach the node."""
@@ -226,7 +228,7 @@ class RealCluster(ABC):
     @abstractmethod
     async def _start_client_host(self, at: str | None) -> ClientHost: ...
 
-    async def _close_clients(self) -> None:
+    async def _close_client_hosts(self) -> None:
         for starting in self._client_hosts.values():
             starting.cancel()  # no-op for those that have started
             await asyncio.wait([starting])

@@ -211,7 +211,7 @@ class NodeHandle:
             return None
         return paused
 
-    async def reset(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Connection]:
+    async def reset_connections(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Connection]:
         """Reset the node's connections to the addresses `peers` (`links.reset`), and return them."""
         found: Sequence[Connection] = await self._channel.request_result(
             {"op": "reset", "peers": peers, "spared": spared}

@@ -28,7 +28,7 @@ _guarded: Counter[str] = Counter()
 
 def forbid_connections(prefix: str) -> None:
     """Forbid this process's Python sockets to connect or send to addresses that start with `prefix`."""
-    _install_hook()
+    _install_audit_hook()
     _guarded[prefix] += 1
 
 
@@ -41,7 +41,7 @@ def allow_connections(prefix: str) -> None:
 
 
 @cache
-def _install_hook() -> None:
+def _install_audit_hook() -> None:
     """Install the Python audit hook that blocks connections to forbidden addresses.
 
     This is done only once, because audit hooks cannot be removed.

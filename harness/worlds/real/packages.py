@@ -29,7 +29,7 @@ class Package:
     files: Sequence[File]
 
 
-def find(name: str) -> Package | None:
+def find_package(name: str) -> Package | None:
     """Return the package with this import name; None if it is missing or in the standard library."""
     spec = importlib.util.find_spec(name)
     if spec is None or name in sys.stdlib_module_names:
@@ -51,14 +51,14 @@ def find(name: str) -> Package | None:
     return Package(name, None, files)
 
 
-def require(names: Iterable[str]) -> list[Package]:
+def require_installed(names: Iterable[str]) -> list[Package]:
     """Look up installed packages by import name, skipping those of the standard library.
 
     Raises SetupError if a package is not installed.
     """
     found = []
     for name in dict.fromkeys(one.partition(".")[0] for one in names):
-        if package := find(name):
+        if package := find_package(name):
             found.append(package)
         elif name not in sys.stdlib_module_names:
             raise SetupError(

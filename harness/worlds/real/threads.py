@@ -27,7 +27,7 @@ async def run_on_thread(
         raise
 
 
-async def create_on_thread(
+async def create_resource_on_thread(
     make: Callable[..., _Result], *arguments: Any, undo: Callable[[_Result], None], threads: Executor
 ) -> _Result:
     """Call the slow function `make` on a thread, and return the resource that it creates.

@@ -122,7 +122,7 @@ class SimCluster:
             # Each machine has a different uptime.
             clock = Clock(loop, clocks.draw_integer_below(10**15, number))
             self._nodes[name] = _Node(host, Disk(name, loop, seed, departures), clock, directory / name)
-        loop.on_error = self._log_unhandled
+        loop.on_error = self._log_unhandled_exception
 
     # --- Inspection
 
@@ -168,7 +168,9 @@ class SimCluster:
 
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
         self._probes = {
-            link: arrived for link in links if (arrived := self._network.estimate_arrivals(link, count))
+            link: arrived
+            for link in links
+            if (arrived := self._network.estimate_delivered_datagrams(link, count))
         }
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
@@ -383,12 +385,12 @@ class SimCluster:
         if at.process is None:
             raise InjectionError(f"{node} is not running")
         at.traps.append((step, record, sprung))
-        at.disk.on_step = partial(self._handle_disk_step, node)
+        at.disk.on_step = partial(self._trigger_matching_crash_points, node)
 
     async def clear_traps(self, node: str) -> None:
         self._clear_crash_points(self._nodes[node])
 
-    def _handle_disk_step(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
+    def _trigger_matching_crash_points(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
         """Cut the node's power if a crash point is set for this `step` of writing `data` to `file`."""
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.records(node, file, data)
@@ -505,7 +507,7 @@ class SimCluster:
         else:
             process.log(f"{error}\n")
 
-    def _log_unhandled(self, process: Process | None, context: ExceptionContext) -> None:
+    def _log_unhandled_exception(self, process: Process | None, context: ExceptionContext) -> None:
         error = context.get("exception")
         lines = [f"{context['message']}\n"]
         if isinstance(error, BaseException):

@@ -60,12 +60,12 @@ class Departures:
         elif shape is ORDINARY:
             return None
         else:
-            departure = self._draw_departure(place, number, shape)
+            departure = self._draw_fault(place, number, shape)
         if departure is not None:
             self.happened[place, number] = departure
         return departure
 
-    def _draw_departure(self, place: str, number: int, shape: Shape) -> Departure | None:
+    def _draw_fault(self, place: str, number: int, shape: Shape) -> Departure | None:
         stream = self._streams.get(place)
         if stream is None:
             stream = self._streams[place] = RandomStream(self.seed, place)

@@ -375,11 +375,11 @@ class ProcessDisk:
             self._disk.remove(name)
 
     async def sync(self, name: str) -> None:
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()
         await self._disk.sync(name)
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()
 
     async def replace(self, name: str, data: bytes) -> None:
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()
         await self._disk.replace(name, data)
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()

@@ -259,7 +259,7 @@ class SimulatedLoop(EndpointsLoopBase):
                     process.observer()
             self.callbacks += 1
             if self.callbacks >= self._check_at:
-                self._check_progress()
+                self._check_livelock_and_collect_garbage()
         if self._failure is not None:
             failure, self._failure = self._failure, None
             raise failure
@@ -288,7 +288,7 @@ class SimulatedLoop(EndpointsLoopBase):
             f"nothing is left to do at {self.now_ns / 1e9:.9f} s:\n{self._describe_waiting_tasks()}"
         )
 
-    def _check_progress(self) -> None:
+    def _check_livelock_and_collect_garbage(self) -> None:
         """Raise Livelock if too many callbacks have run without virtual time advancing.
 
         Otherwise run the garbage collector.
@@ -329,13 +329,13 @@ class SimulatedLoop(EndpointsLoopBase):
         elif self._over and not isinstance(task, Task):
             pass  # a future that is collected at shutdown may have belonged to a dead process
         elif process is not None and process.exception_handler is not None:
-            self._call_process_handler(process, process.exception_handler, context)
+            self._call_process_exception_handler(process, process.exception_handler, context)
         elif self.on_error is not None:
             self.on_error(process, context)
         else:
             self.default_exception_handler(context)
 
-    def _call_process_handler(
+    def _call_process_exception_handler(
         self, process: Process, handler: ExceptionHandler, context: ExceptionContext
     ) -> None:
         """Call the process's own exception handler, in the process's context."""

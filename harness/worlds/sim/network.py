@@ -127,7 +127,7 @@ class Network:
             for target, wire in source.wires.items():
                 wire.set_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
-    def estimate_arrivals(self, link: Link, count: int) -> int:
+    def estimate_delivered_datagrams(self, link: Link, count: int) -> int:
         """Return how many of `count` datagrams would cross the link on average, without sending any.
 
         Sending them would break replays: a scenario identifies lost and delayed datagrams by their sequence
@@ -157,7 +157,7 @@ class Network:
         host.listeners.clear()
         host.sockets.clear()
         for end in list(host.ends):
-            end.lose_power()
+            end.close_after_power_cut()
 
     def close_process_sockets(self, host: Host, process: Process) -> None:
         """Close the sockets of a process that has exited, as its kernel would."""
@@ -258,7 +258,7 @@ class ProcessNetwork:
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
         """Listen for connections. Port 0 picks a free port. Raises OSError if the address is in use or not
         local."""
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()
         bound = self._choose_bind_address(address, self._host.listeners)
         listener = Listener(self._network, self._host, self._process, factory, bound)
         self._host.listeners[bound[1]] = listener
@@ -266,7 +266,7 @@ class ProcessNetwork:
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
         """Open a connection. Raises OSError if it is refused or the address is unreachable."""
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()
         end, _ = await self._network.connect(self._host, factory, address)
         return end
 
@@ -278,7 +278,7 @@ class ProcessNetwork:
     ) -> asyncio.DatagramTransport:
         """Bind a datagram socket to `address`. With `remote`, it exchanges datagrams only with that
         address."""
-        await self._process.halt_if_dead()
+        await self._process.block_forever_if_dead()
         bound = self._choose_bind_address(address, self._host.sockets)
         protocol = factory()
         socket = DatagramSocket(self._network, self._host, self._process, bound, remote, protocol)

@@ -79,7 +79,7 @@ class Process:
             code = 1
         self.ended(f"exit status {code & 0xFF}")
 
-    async def halt_if_dead(self) -> None:
+    async def block_forever_if_dead(self) -> None:
         """Block forever if the process is dead.
 
         A process can be killed in the middle of its own callback, for example by a crash point. Simulated I/O

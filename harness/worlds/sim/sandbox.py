@@ -151,7 +151,7 @@ def isolate_processes(loop: SimulatedLoop) -> Iterator[None]:
     zone = _set_time_zone("UTC")
     replaced = [
         (holder, name, getattr(holder, name), replacement)
-        for holder, name, replacement in _list_replacements()
+        for holder, name, replacement in _list_monkeypatches()
     ]
     for holder, name, _, replacement in replaced:
         setattr(holder, name, replacement)
@@ -191,7 +191,7 @@ def _get_calling_process() -> Process | None:
     Returns None if the call comes from the harness, or from Python's own machinery, such as an import.
     """
     process = _get_running_process()
-    return None if process is None or _is_internal_call() else process
+    return None if process is None or _is_called_by_python_internals() else process
 
 
 def _find_random_generator() -> random.Random | None:
@@ -218,7 +218,7 @@ def _make_not_simulated_error(call: str, use: str) -> BaseException:
     return _sandboxed_loop.refuse_unsimulated_call(call, use)
 
 
-def _list_replacements() -> Iterator[tuple[Any, str, Any]]:
+def _list_monkeypatches() -> Iterator[tuple[Any, str, Any]]:
     """Yield (module or class, name, replacement) for everything that the sandbox replaces."""
     for use, (holder, names) in REFUSED.items():
         for name in names:
@@ -450,7 +450,7 @@ def _find_module_being_imported() -> str | None:
     return None
 
 
-def _is_internal_call() -> bool:
+def _is_called_by_python_internals() -> bool:
     """Return whether Python itself made the current call.
 
     That is the case while it imports a module, formats a traceback or loads a translation.

@@ -171,7 +171,7 @@ class ConnectionEnd(asyncio.Transport):
         if not self._closing and self._is_process_alive():
             self._closing = True
             self._notify_connection_lost(None)
-            self._close_in_kernel()
+            self._send_fin_or_reset()
 
     def abort(self) -> None:
         """Close the connection, discarding the data that the kernel has not yet accepted."""
@@ -179,7 +179,7 @@ class ConnectionEnd(asyncio.Transport):
             self._closing = True
             self._notify_connection_lost(None)
             self._drop_unsent()
-            self._close_in_kernel()
+            self._send_fin_or_reset()
 
     def get_write_buffer_size(self) -> int:
         return max(0, self._flight_bytes - SEND_BUFFER_BYTES)
@@ -244,7 +244,7 @@ class ConnectionEnd(asyncio.Transport):
         """
         while self._arrived < number and self._flight and not self._stuck:
             if self.wire.is_open():
-                self._transfer_next_segment()
+                self._deliver_next_segment_to_peer()
             else:
                 self._stuck = True
                 self._stuck_since_ns = self._loop.now_ns
@@ -253,7 +253,7 @@ class ConnectionEnd(asyncio.Transport):
                     self._loop.now_ns + RETRANSMIT_NS_MIN, self._retransmit, context=_KERNEL
                 )
 
-    def _transfer_next_segment(self) -> None:
+    def _deliver_next_segment_to_peer(self) -> None:
         """Hand the first segment in flight to the peer, and process its acknowledgement."""
         kind, data = self._flight.popleft()
         self._flight_bytes -= len(data)
@@ -286,13 +286,13 @@ class ConnectionEnd(asyncio.Transport):
         if self.wire.is_open_both_ways():
             self._stuck = False
             while self._flight:
-                self._transfer_next_segment()
+                self._deliver_next_segment_to_peer()
         elif loop.now_ns - self._stuck_since_ns >= UNACKNOWLEDGED_NS_MAX:
             self._fail_connection(make_connection_error(errno.ETIMEDOUT))
         else:
             # Only the first segment is retransmitted. It may arrive even though its acknowledgement cannot.
             if self._flight and self._unacknowledged_since_ns is None and self.wire.is_open():
-                self._transfer_next_segment()
+                self._deliver_next_segment_to_peer()
             self._retransmit_ns *= 2
             again_ns = min(loop.now_ns + self._retransmit_ns, self._stuck_since_ns + UNACKNOWLEDGED_NS_MAX)
             loop.call_at_ns(again_ns, self._retransmit, context=_KERNEL)
@@ -402,7 +402,7 @@ class ConnectionEnd(asyncio.Transport):
             self._ended = True
             self._send_segment(FIN, b"")
 
-    def _close_in_kernel(self) -> None:
+    def _send_fin_or_reset(self) -> None:
         """Close the socket as a kernel does: send a reset if there is unread data, and otherwise a FIN."""
         if any(kind == DATA for kind, _ in self._unread):
             self._send_reset()
@@ -417,7 +417,7 @@ class ConnectionEnd(asyncio.Transport):
             self._send_fin()  # unless a FIN is already in flight
         else:
             self._closing = self._closed = True
-            self._close_in_kernel()
+            self._send_fin_or_reset()
 
     def _drop_unsent(self) -> None:
         """Discard the written data that does not fit in the kernel's send buffer."""
@@ -431,7 +431,7 @@ class ConnectionEnd(asyncio.Transport):
             self._sent -= 1
             self._ended = self._ended and kind != FIN
 
-    def lose_power(self) -> None:
+    def close_after_power_cut(self) -> None:
         """Drop the connection because its host lost power.
 
         Segments that are already in flight can still arrive, but lost ones are not retransmitted.

@@ -81,12 +81,12 @@ def receive_missing_directories(control: io.FileIO, directories: "list[str]") ->
                 sys.exit("the harness is gone")
             pieces.append(piece)
             left -= len(piece)
-        unpack(name, b"".join(pieces))
+        unpack_into_cache(name, b"".join(pieces))
     for name in directories:
         os.utime(os.path.join(CACHE, name))  # mark it as recently used, for `remove_unused_directories`
 
 
-def unpack(name: str, data: bytes) -> None:
+def unpack_into_cache(name: str, data: bytes) -> None:
     """Unpack the tar archive `data` into the cache directory `name`.
 
     The directory appears atomically, because another process may be unpacking the same archive.

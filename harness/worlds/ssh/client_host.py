@@ -102,7 +102,7 @@ class _RemoteFinder:
                 return None
             place = os.path.join(boot.CACHE, directory)
             if not os.path.exists(place):
-                boot.unpack(directory, self._call_harness({"folder": directory}))
+                boot.unpack_into_cache(directory, self._call_harness({"folder": directory}))
             if place not in sys.path:
                 sys.path.append(place)
         return PathFinder.find_spec(name)

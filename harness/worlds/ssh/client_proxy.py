@@ -49,7 +49,7 @@ def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> soc
                     theirs.sendall(data)
                     continue
                 try:
-                    response = client_host.MODULES, _serve_import(json.loads(data), kind, offered)
+                    response = client_host.MODULES, _handle_import_request(json.loads(data), kind, offered)
                 except (SetupError, OSError) as error:
                     response = client_host.ERRORS, str(error).encode()
                 send_frame(*response)
@@ -71,7 +71,7 @@ def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> soc
     return ours
 
 
-def _serve_import(
+def _handle_import_request(
     request: Mapping[str, str], kind: Mapping[str, Any], offered: dict[str, upload.DirectoryToUpload]
 ) -> bytes:
     if "folder" in request:

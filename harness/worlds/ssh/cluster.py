@@ -42,7 +42,7 @@ from splitbrain.harness.worlds.real.disk_faults import (
     DISK_CAPABILITIES,
     DiskFaultCluster,
 )
-from splitbrain.harness.worlds.real.threads import create_on_thread, run_on_thread
+from splitbrain.harness.worlds.real.threads import create_resource_on_thread, run_on_thread
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload, watchdog
 from splitbrain.harness.worlds.ssh import client_proxy as ssh_client_proxy
@@ -160,7 +160,7 @@ class Ssh:
             self.tell(line)
         remotes = {node: SshConnection(node, host) for node, host in zip(nodes, there, strict=False)}
         disks = bool(self.needed & DISK_CAPABILITIES)
-        wanted = await run_on_thread(packages.require, self.packages)
+        wanted = await run_on_thread(packages.require_installed, self.packages)
         cluster = SshCluster(
             remotes, directory, self.tell, disks=disks, own_clocks=self._sets_host_clocks, wanted=wanted
         )
@@ -302,9 +302,9 @@ class SshCluster(DiskFaultCluster):
             map(self._get_limitations, self.nodes), self._sets_host_clocks
         )
         self.capabilities = able if self._disks else able - DISK_CAPABILITIES
-        await asyncio.gather(*map(self._check_reachability, self.nodes))
+        await asyncio.gather(*map(self._warn_if_peers_unreachable, self.nodes))
 
-    async def _check_reachability(self, node: str) -> None:
+    async def _warn_if_peers_unreachable(self, node: str) -> None:
         """Warn if the node cannot reach the others. It is not an error: a firewall may admit only the
         system's ports."""
         others = {self.address(other): other for other in self.nodes if other != node}
@@ -326,11 +326,11 @@ class SshCluster(DiskFaultCluster):
         remote = self._remotes[node]
         reported: Mapping[str, Any] = {}
 
-        def start_relay(again: bool) -> RemoteProgram:
+        def start_watchdog_program(again: bool) -> RemoteProgram:
             def make_launch_plan(host: Mapping[str, Any]) -> LaunchPlan:
                 nonlocal reported
                 reported = host
-                self._record_host(remote)
+                self._record_host_for_cleanup(remote)
                 ports = sorted({host["port"], *(one.host.port for one in self._remotes.values())})
                 order = {"run": self.run_name, "again": again, "home": self.home(node), "ports": ports}
                 order |= {
@@ -345,8 +345,8 @@ class SshCluster(DiskFaultCluster):
             options = {"timeout": watchdog.SILENT_SECONDS} if again else {}
             return program.start(remote, make_launch_plan, self._tell, **options)
 
-        def open_relay(again: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
-            relay = start_relay(again)
+        def connect_to_watchdog(again: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
+            relay = start_watchdog_program(again)
             greeting = relay.read_json()
             if "error" in greeting:
                 close(relay.channel)
@@ -354,7 +354,7 @@ class SshCluster(DiskFaultCluster):
             return relay, greeting
 
         try:
-            relay, greeting = open_relay(again=False)
+            relay, greeting = connect_to_watchdog(again=False)
         except (ConnectionLost, RunEnded) as error:
             remote.raise_setup_error(str(error))
         off = greeting["clock"] - time.time()
@@ -363,14 +363,14 @@ class SshCluster(DiskFaultCluster):
                 f"{remote}: its clock is {abs(off):,.0f} s {'ahead' if off > 0 else 'behind'}, and its log "
                 "with it: sudo timedatectl set-ntp true"
             )
-        line = WatchdogStream(remote, relay, lambda: open_relay()[0], self._report_and_log)
+        line = WatchdogStream(remote, relay, lambda: connect_to_watchdog()[0], self._report_and_log)
         try:
             read_frame(line.read)
         except EOFError:
             remote.raise_setup_error(f"nothing can be run there: {line.why}")
         self._lines[node] = line
         self._ends[node] = HarnessTunnelEnd(line)
-        source_address = self._test_direct_route(remote, greeting)
+        source_address = self._probe_direct_connection(remote, greeting)
         direct = remote.peer if source_address is not None else None
         self._machines[node] = _HostInfo(
             reported["kind"],
@@ -382,13 +382,13 @@ class SshCluster(DiskFaultCluster):
             self._wanted,
         )
 
-    def _record_host(self, remote: SshConnection) -> None:
+    def _record_host_for_cleanup(self, remote: SshConnection) -> None:
         try:
             leftovers.record_host(remote.host)
         except OSError as error:
             self._tell(f"{remote}: it cannot be recorded for `splitbrain clean --machines`: {error}")
 
-    def _test_direct_route(self, remote: SshConnection, greeting: Mapping[str, Any]) -> str | None:
+    def _probe_direct_connection(self, remote: SshConnection, greeting: Mapping[str, Any]) -> str | None:
         """Test whether this machine can reach the host over plain TCP, without an SSH tunnel.
 
         Returns this machine's address on that connection, or None if it fails. The host must respond with the
@@ -415,7 +415,7 @@ class SshCluster(DiskFaultCluster):
         if self._closed:
             return
         self._closed = True
-        await self._close_clients()
+        await self._close_client_hosts()
         for uploading in self._agents.values():
             uploading.cancel()  # no-op for finished uploads
             await asyncio.wait([uploading])
@@ -424,7 +424,7 @@ class SshCluster(DiskFaultCluster):
             self._ends[node].socket.close()
         await asyncio.gather(
             *(
-                run_on_thread(end.wait, threads=self._remotes[node].threads)
+                run_on_thread(end.wait_closed, threads=self._remotes[node].threads)
                 for node, end in self._ends.items()
             )
         )
@@ -538,7 +538,9 @@ class SshCluster(DiskFaultCluster):
             LaunchPlan(self._machines[node].agent_directories),
         )
         try:
-            program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell).await_exit())
+            program.retry_on_connection_loss(
+                remote, lambda: program.start(remote, lambda host: order, self._tell).await_exit()
+            )
         finally:
             remote.close()
 
@@ -548,13 +550,13 @@ class SshCluster(DiskFaultCluster):
         wanted = set(links)
         to_numbered_links(wanted, self._index)  # raises for an unknown link
         done = await asyncio.gather(
-            *(self._drop_incoming(node, wanted) for node in self.nodes), return_exceptions=True
+            *(self._drop_incoming_packets(node, wanted) for node in self.nodes), return_exceptions=True
         )
         for one in done:
             if isinstance(one, BaseException):
                 raise one
 
-    async def _drop_incoming(self, node: str, cut: Set[Link]) -> None:
+    async def _drop_incoming_packets(self, node: str, cut: Set[Link]) -> None:
         """Have the node's firewall drop packets from every sender for which `(sender, node)` is in `cut`."""
         senders = sorted(
             {one for sender, to in cut if to == node for one in self._list_all_addresses(sender)}
@@ -619,7 +621,7 @@ class SshCluster(DiskFaultCluster):
         if (direct := self._machines[node].direct) is not None:
             return await loop.create_connection(factory, direct, port)
         threads = self._remotes[node].threads
-        sock = await create_on_thread(
+        sock = await create_resource_on_thread(
             self._open_tunnel, node, port, undo=socket.socket.close, threads=threads
         )
         try:
@@ -659,5 +661,7 @@ class SshCluster(DiskFaultCluster):
         """Start a process in which clients run on the node's machine, and return a socket to it."""
         remote, kind = self._remotes[node], self._machines[node].kind
         order = LaunchPlan([upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.client_host")
-        visit = program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell))
+        visit = program.retry_on_connection_loss(
+            remote, lambda: program.start(remote, lambda host: order, self._tell)
+        )
         return ssh_client_proxy.as_socket(visit, kind, self._directory / "clients.log")

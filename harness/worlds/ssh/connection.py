@@ -31,16 +31,16 @@ class ConnectionLost(Exception):
     """A temporary error: the SSH connection to a host was lost, or could not be opened."""
 
 
-class _UntrustedKey(Exception):
+class _UntrustedHostKeyError(Exception):
     """An error for a host key that is unknown, changed or revoked. The message has the remedy."""
 
 
-class _HostKeyCheck:
+class _HostKeyPolicy:
     """A host key policy for paramiko that accepts what ssh accepts, including host certificates."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._known = known_hosts.find(host)
+        self._known = known_hosts.load_host_keys(host)
 
     def make_transport(self, sock: Any, **options: Any) -> Any:
         """Return a paramiko transport that prefers the key types that known_hosts lists for the host."""
@@ -61,21 +61,24 @@ class _HostKeyCheck:
         return Transport(sock, **options)
 
     def missing_host_key(self, client: Any, name: str, key: Any) -> None:
-        """Verify the server's host key against known_hosts. Raises _UntrustedKey if it is not trusted."""
+        """Verify the server's host key against known_hosts.
+
+        Raises _UntrustedHostKeyError if the key is not trusted.
+        """
         host, known, blob = self._host, self._known, key.asbytes()
         if known.is_revoked(blob):
-            raise _UntrustedKey(f"the host key of {host.endpoint} is revoked in known_hosts")
+            raise _UntrustedHostKeyError(f"the host key of {host.endpoint} is revoked in known_hosts")
         if any(blob == one for _, one in known.plain):
             return
         if key.public_blob is not None and known.is_certified(key.public_blob.key_blob, host):
             return
         if known.plain:
-            raise _UntrustedKey(
+            raise _UntrustedHostKeyError(
                 f"{host.endpoint} has another host key than known_hosts says: if it was reinstalled, remove "
                 f"the old key (ssh-keygen -R '{known_hosts.format_host_name(host)}')"
             )
         if host.strict:
-            raise _UntrustedKey(
+            raise _UntrustedHostKeyError(
                 f"the host key of {host.endpoint} is not confirmed yet: connect once by hand (ssh -p "
                 f"{host.port} {host.user}@{host.hostname})"
             )
@@ -144,7 +147,7 @@ class SshConnection:
         import paramiko
 
         client = paramiko.SSHClient()
-        check = _HostKeyCheck(host)
+        check = _HostKeyPolicy(host)
         client.set_missing_host_key_policy(check)  # the client knows no keys, so it passes every one to this
         keys = [path for path in (str(Path(key).expanduser()) for key in host.keys) if os.path.exists(path)]
         where = f"{host.hostname}:{host.port}"
@@ -161,10 +164,10 @@ class SshConnection:
                 auth_timeout=self._connect_timeout,
                 transport_factory=check.make_transport,
             )
-        except _UntrustedKey as error:
-            self._close_and_fail(client, str(error))
+        except _UntrustedHostKeyError as error:
+            self._close_client_and_raise(client, str(error))
         except paramiko.AuthenticationException as error:
-            self._close_and_fail(
+            self._close_client_and_raise(
                 client,
                 f"{where} accepts none of your keys for the user {host.user} ({error}): ssh-copy-id -p "
                 f"{host.port} {host.user}@{host.hostname}",
@@ -183,7 +186,7 @@ class SshConnection:
             raise ConnectionLost(f"no SSH server answers at {where}: {error.strerror or error}") from error
         return client
 
-    def _close_and_fail(self, client: Any, why: str) -> NoReturn:
+    def _close_client_and_raise(self, client: Any, why: str) -> NoReturn:
         client.close()
         self.raise_setup_error(why)
 

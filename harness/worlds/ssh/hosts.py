@@ -110,7 +110,7 @@ class _HostsOptionParser:
         names = [target.destination for target in targets]
         if twice := sorted({name for name in names if names.count(name) > 1}):
             raise SetupError(f"{self._where}: {', '.join(twice)} is there twice")
-        return self._resolve_candidates(
+        return self._resolve_hosts_except_bastions(
             [CandidateHost(one.destination, one, self._where) for one in targets], names
         )
 
@@ -126,7 +126,7 @@ class _HostsOptionParser:
             if any(map(_BASTION_GROUP.fullmatch, groups[name])):
                 self._resolver.bastions.add((name, None))
         self._record_bastions(groups.keys() - set(names), inventory.make_candidate)
-        return self._resolve_candidates(
+        return self._resolve_hosts_except_bastions(
             [one for one in map(inventory.make_candidate, names) if one is not None], selection
         )
 
@@ -154,7 +154,7 @@ class _HostsOptionParser:
         self._record_bastions(declared.keys() - set(names), candidates.get)
         hosts: list[Host] = []
         first: dict[object, Host] = {}
-        for host in self._resolve_candidates([candidates[name] for name in names], selection):
+        for host in self._resolve_hosts_except_bastions([candidates[name] for name in names], selection):
             keys = [(line.where, _make_machine_key(host)) for line in declared[host.name]]
             other = next((first[key] for key in keys if key in first), None)
             if host.user == "git" and host.name not in selection:
@@ -204,7 +204,9 @@ class _HostsOptionParser:
                 if candidate := find(name):
                     self._resolver.resolve(name, candidate.target, candidate.where)
 
-    def _resolve_candidates(self, candidates: Sequence[CandidateHost], named: Collection[str]) -> list[Host]:
+    def _resolve_hosts_except_bastions(
+        self, candidates: Sequence[CandidateHost], named: Collection[str]
+    ) -> list[Host]:
         """Return the connection settings of each candidate, leaving out the bastions (jump hosts).
 
         A bastion is kept if it is in `named`, the hosts that the command line names explicitly.

@@ -86,7 +86,7 @@ class Inventory:
             entry.groups.add(group)
             yield entry
 
-    def rank_groups(self, where: str) -> list[str]:
+    def sort_groups_by_precedence(self, where: str) -> list[str]:
         """Return the group names from lowest to highest precedence of their variables.
 
         As in Ansible, they are sorted by nesting depth, then priority, then name. Raises SetupError, which

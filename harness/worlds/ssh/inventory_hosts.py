@@ -59,9 +59,9 @@ class InventoryHosts:
         self._directory = path if text is None else path.parent
         for file in inventory_files.list_directory(path) if text is None else [path]:
             inventory_files.parse(self._inventory, file, read_text(file) if text is None else text)
-        self._ranked = self._inventory.rank_groups(str(path))
+        self._ranked = self._inventory.sort_groups_by_precedence(str(path))
         self._load = functools.cache(self._load_variables)
-        self._note_ignored_settings(path)
+        self._warn_about_ignored_settings(path)
 
     def list_groups_by_host(self) -> dict[str, set[str]]:
         """Return each host's name, with the groups that contain it."""
@@ -89,7 +89,7 @@ class InventoryHosts:
     def _load_variables(self, kind: str, name: str) -> Variables:
         return inventory_files.load_variables(self._directory / kind, name, self._notes)
 
-    def _note_ignored_settings(self, path: Path) -> None:
+    def _warn_about_ignored_settings(self, path: Path) -> None:
         used = {"ansible_group_priority", *(name for names in _VARIABLES.values() for name in names)}
         scopes = [entry.variables for entry in self._inventory.hosts.values()]
         scopes += [group.variables for group in self._inventory.groups.values()]

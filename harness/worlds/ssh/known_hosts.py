@@ -62,7 +62,7 @@ def format_host_name(host: Host) -> str:
     return host.key_alias or (host.hostname if host.port == 22 else f"[{host.hostname}]:{host.port}")
 
 
-def find(host: Host) -> KnownKeys:
+def load_host_keys(host: Host) -> KnownKeys:
     """Read the known_hosts files, and return the keys that they list for the host.
 
     As in ssh, unreadable files and malformed lines are skipped.

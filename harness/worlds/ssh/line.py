@@ -32,16 +32,16 @@ class WatchdogStream:
         self,
         remote: SshConnection,
         program: RemoteProgram,
-        open_relay: Callable[[], RemoteProgram],
+        connect_to_watchdog: Callable[[], RemoteProgram],
         note: Callable[[str], None],
     ) -> None:
         """Start the stream over `program`, a remote process that relays it to the host's watchdog.
 
-        After a lost connection, `open_relay` is called to start a new such process. It raises RunEnded if the
-        run is over on the host. `note` receives messages about connection problems.
+        After a lost connection, `connect_to_watchdog` is called to start a new such process. It raises
+        RunEnded if the run is over on the host. `note` receives messages about connection problems.
         """
         self._remote = remote
-        self._open_relay = open_relay
+        self._connect_to_watchdog = connect_to_watchdog
         self._note = note
         self._lock = threading.RLock()
         self._stream = ResumableStream()
@@ -52,7 +52,7 @@ class WatchdogStream:
         self._closing = self._lost = False
         self.why = ""
         """The reason why the stream ended, if it is known."""
-        self._switch_to_relay(program)
+        self._switch_to_new_channel(program)
 
     def read(self, count: int) -> bytes:
         while len(self._received) < count:
@@ -120,7 +120,7 @@ class WatchdogStream:
         return data
 
     def _flush(self) -> None:
-        data = self._stream.take_output()
+        data = self._stream.take_outgoing_bytes()
         if data:
             try:
                 send(self._channel, data)
@@ -137,7 +137,7 @@ class WatchdogStream:
         began = time.monotonic()
         while True:
             try:
-                self._switch_to_relay(self._open_relay())
+                self._switch_to_new_channel(self._connect_to_watchdog())
             except (ConnectionLost, SetupError, RunEnded) as error:
                 gone = self._closing or time.monotonic() - began > watchdog.GONE_SECONDS
                 if gone or isinstance(error, RunEnded):
@@ -151,11 +151,11 @@ class WatchdogStream:
             self._remote.close_for_reconnect()
             time.sleep(_AGAIN_SECONDS)
 
-    def _switch_to_relay(self, program: RemoteProgram) -> None:
+    def _switch_to_new_channel(self, program: RemoteProgram) -> None:
         with self._lock:
             self._channel = program.channel
             self._channel.settimeout(watchdog.HEARTBEAT_SECONDS)
             self._received_at = time.monotonic()
-            self._stream.connect()
-            self._received += self._stream.receive(program.take_buffered())
+            self._stream.reset_for_new_connection()
+            self._received += self._stream.receive(program.take_buffered_bytes())
             self._flush()

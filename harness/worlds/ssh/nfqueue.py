@@ -80,7 +80,7 @@ class Queues:
         self._waiting: list[_HeldPacket] = []
         self._numbers = itertools.count()
         self._chain = iptables.Chain(*_PLACE, ports)
-        self._thread = threading.Thread(target=self._serve, daemon=True)
+        self._thread = threading.Thread(target=self._run_packet_loop, daemon=True)
         self._thread.start()
 
     def shape(self, shapes: Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]) -> None:
@@ -100,7 +100,7 @@ class Queues:
         if not self._thread.is_alive():
             raise OSError("the thread that delays packets has exited, so links were not shaped")
 
-    def _serve(self) -> None:
+    def _run_packet_loop(self) -> None:
         linux.minimize_timer_slack()
         with self._kernel:
             while True:

@@ -45,8 +45,8 @@ def run_init(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
     linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
     linux.mount("proc", "/proc", "proc")
     os.chdir(home)
-    faults = _HostFaults(run, ports, disk)
-    framing.serve(None, lambda control: init.serve(control, init.spawn_as_user_using_root, faults))
+    faults = _HostFaultHandler(run, ports, disk)
+    framing.serve(None, lambda control: init.serve(control, init.chown_home_and_spawn_as_user, faults))
     sys.exit("the node's init does not return")
 
 
@@ -57,7 +57,7 @@ def heal(run: str) -> None:
     own_clock.restore()
 
 
-class _HostFaults:
+class _HostFaultHandler:
     """The handler of the `ssh` world's fault requests. Implements `node.init.FaultHandler`."""
 
     def __init__(self, run: str, ports: list[int], disk: bool) -> None:

@@ -236,10 +236,12 @@ class SshHostResolver(ExitStack):
                 if not option.replace("\t", " ").isprintable():
                     raise SetupError(f"{where}: the ssh option {quote(option)} has a control character")
             has_ssh = shutil.which("ssh") is not None
-            self._settings[target] = (self._run_ssh if has_ssh else self._evaluate_without_ssh)(target, where)
+            self._settings[target] = (self._evaluate_with_ssh if has_ssh else self._evaluate_without_ssh)(
+                target, where
+            )
         return self._settings[target]
 
-    def _run_ssh(self, target: SshArguments, where: str) -> Settings:
+    def _evaluate_with_ssh(self, target: SshArguments, where: str) -> Settings:
         copy = self._copy_config(target.config)
         if not self._may_query_dns:
             target = self._disable_dns_lookups(target, where)
@@ -302,7 +304,7 @@ class SshHostResolver(ExitStack):
                 self._caches[config] = {}
             else:
                 content = tuple((line.where, line.keyword, line.text) for line in lines)
-                self._caches[config] = _get_shared_cache(content, frozenset(os.environ.items()))
+                self._caches[config] = _get_shared_settings_cache(content, frozenset(os.environ.items()))
         return self._caches[config]
 
     def _copy_config(self, config: Path | None) -> str:
@@ -372,7 +374,7 @@ def _query_ssh_settings(*arguments: str) -> Settings:
 
 
 @functools.lru_cache(maxsize=8)
-def _get_shared_cache(content: object, environment: object) -> dict[SshArguments, Settings]:
+def _get_shared_settings_cache(content: object, environment: object) -> dict[SshArguments, Settings]:
     """Return the process-wide cache of `ssh -G` results for one SSH configuration and environment.
 
     The arguments serve only as the key: equal arguments return the same dictionary.

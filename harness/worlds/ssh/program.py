@@ -130,7 +130,7 @@ class RemoteProgram:
         data, self._unread = self._unread[:count], self._unread[count:]
         return data
 
-    def take_buffered(self) -> bytes:
+    def take_buffered_bytes(self) -> bytes:
         """Return and clear the bytes that were received after the last line."""
         rest, self._unread = self._unread, b""
         return rest
@@ -144,7 +144,7 @@ class RemoteProgram:
         message = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         if not message:
             raise ConnectionLost("the connection is lost")
-        self._remote.raise_setup_error(_add_remedy(message, self._remote.host.user))
+        self._remote.raise_setup_error(_add_hint_to_error(message, self._remote.host.user))
 
 
 def start(
@@ -176,7 +176,7 @@ def start(
     return program
 
 
-def retry(remote: SshConnection, attempt: Callable[[], _Result]) -> _Result:
+def retry_on_connection_loss(remote: SshConnection, attempt: Callable[[], _Result]) -> _Result:
     """Call `attempt`, and call it again whenever it raises ConnectionLost.
 
     Raises SetupError after `watchdog.GONE_SECONDS`, since by then the host has ended the run.
@@ -200,7 +200,7 @@ def _build_bootstrap_command(host: Host) -> str:
     return f"sh -c {shlex.quote(f'test $(id -u) = 0 && exec {python}; exec sudo -n {python}')}"
 
 
-def _add_remedy(message: str, user: str) -> str:
+def _add_hint_to_error(message: str, user: str) -> str:
     """Return a host's error message, with a remedy if the cause is a known one."""
     if "have a tty" in message:
         return (

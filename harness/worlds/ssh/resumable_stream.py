@@ -23,7 +23,7 @@ class ResumableStream:
     """One end of a byte stream that continues, without loss, on a new connection when the old one breaks.
 
     It does no I/O itself. Pass outgoing data to `send`, and bytes from the connection to `receive`. Write the
-    result of `take_output` to the connection.
+    result of `take_outgoing_bytes` to the connection.
     """
 
     def __init__(self) -> None:
@@ -47,7 +47,7 @@ class ResumableStream:
         """The number of bytes that were sent, and that the peer has not acknowledged yet."""
         return len(self._unacknowledged)
 
-    def connect(self) -> None:
+    def reset_for_new_connection(self) -> None:
         """Reset the framing state for a new connection.
 
         This also queues the count of bytes received so far, from which the peer knows what to resend.
@@ -72,7 +72,7 @@ class ResumableStream:
         if self._greeted:
             self._out += (0).to_bytes(LENGTH_BYTES, "big") + self._received.to_bytes(COUNT_BYTES, "big")
 
-    def take_output(self) -> bytes:
+    def take_outgoing_bytes(self) -> bytes:
         """Return and clear the bytes that must be written to the connection."""
         out, self._out = bytes(self._out), bytearray()
         return out

@@ -70,13 +70,13 @@ class Shaper:
 
         Traffic to all other destinations returns to normal. Raises OSError on failure.
         """
-        by_netem = self._has_netem and self._try_netem(shapes)
+        by_netem = self._has_netem and self._try_shaping_with_netem(shapes)
         if self._queues is None and not by_netem:
             self._queues = nfqueue.Queues(self._ports)
         if self._queues is not None:
             self._queues.shape([] if by_netem else shapes)
 
-    def _try_netem(self, shapes: Shapes) -> bool:
+    def _try_shaping_with_netem(self, shapes: Shapes) -> bool:
         """Try to apply the shapes with netem, and return whether that worked.
 
         netem does not support every combination of impairments.

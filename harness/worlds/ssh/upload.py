@@ -102,7 +102,7 @@ def make_client_directory(name: str, kind: Mapping[str, Any]) -> DirectoryToUplo
     `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
     in the standard library.
     """
-    if (package := packages.find(name)) is None:
+    if (package := packages.find_package(name)) is None:
         return None
     if package.distribution is None:
         return _make_directory_from_files(f"client.{name}", package.files)

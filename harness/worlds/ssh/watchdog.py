@@ -19,8 +19,8 @@ to the next one.
 
 `main` receives `{"run": name, "again": whether this is a reconnection, "home": path, "ports": SSH's ports,
 "gone": seconds, "disk": whether to enable disk faults, "own clock": whether to set the host's clock}`. It
-responds with a line of JSON: `{"error": message}`, or the result of `_make_greeting`. After that it only
-relays.
+responds with a line of JSON: `{"error": message}`, or the result of `_open_test_port_and_describe_host`.
+After that it only relays.
 """
 
 from __future__ import annotations
@@ -104,15 +104,17 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
         return
     exit_with_watchdog()
     _send_json(greeting)
-    threading.Thread(target=_relay, args=(control.fileno(), watchdog.fileno()), daemon=True).start()
-    _relay(watchdog.fileno(), 1)
+    threading.Thread(
+        target=_copy_until_eof_and_exit, args=(control.fileno(), watchdog.fileno()), daemon=True
+    ).start()
+    _copy_until_eof_and_exit(watchdog.fileno(), 1)
 
 
 def _send_json(message: dict[str, Any]) -> None:
     _write_all(1, json.dumps(message).encode() + b"\n")
 
 
-def _relay(source: int, target: int) -> None:
+def _copy_until_eof_and_exit(source: int, target: int) -> None:
     try:
         while data := os.read(source, _CHUNK_BYTES):
             _write_all(target, data)
@@ -165,7 +167,7 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
         failure = output.read()
     if failure:
         raise Refused(failure)
-    return _make_greeting(order["own clock"])
+    return _open_test_port_and_describe_host(order["own clock"])
 
 
 def acquire_host_lock(run: str) -> int:
@@ -207,7 +209,7 @@ def _request_host_release(run: str) -> None:
         raise Refused("another run has it: wait for its end")
 
 
-def _make_greeting(own_clock: bool) -> dict[str, Any]:
+def _open_test_port_and_describe_host(own_clock: bool) -> dict[str, Any]:
     """Return the description of this host that is sent to the harness when a run starts.
 
     This also opens a TCP port, to which the harness and other nodes connect to test whether they can reach
@@ -315,7 +317,7 @@ def _clean_up_host(init: int, run: str) -> None:
 
     The caller must already have closed the init's stream, which makes it exit.
     """
-    _await_exit(init)
+    _wait_for_init_or_kill(init)
     node.heal(run)  # in case the init was killed first
     shutil.rmtree(HOMES, ignore_errors=True)
 
@@ -364,7 +366,7 @@ def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
     return pid, ours, stderr_read
 
 
-def _await_exit(init: int) -> None:
+def _wait_for_init_or_kill(init: int) -> None:
     deadline = time.monotonic() + SILENT_SECONDS
     while os.waitpid(init, os.WNOHANG) == (0, 0):
         if time.monotonic() > deadline:
@@ -437,7 +439,7 @@ class _Watchdog:
         if self._init_stderr in ready:
             self._read_init_stderr()
         if self._stream is not None and self._stream.fileno() in ready:
-            self._exchange_with_init(self._stream)
+            self._exchange_data_with_init(self._stream)
         if self._harness is not None and self._harness.fileno() in ready:
             self._read_from_harness(self._harness)
         if self._listener.fileno() in ready:
@@ -460,7 +462,7 @@ class _Watchdog:
             poll.register(self._init_stderr, select.POLLIN)
         return {fd for fd, _ in poll.poll(seconds * 1000)}
 
-    def _exchange_with_init(self, stream: socket.socket) -> None:
+    def _exchange_data_with_init(self, stream: socket.socket) -> None:
         """Write pending requests to the init, and read its output."""
         try:
             if self._for_init:
@@ -511,7 +513,7 @@ class _Watchdog:
         self._harness = client
         self._has_connected = True
         self._received_at = time.monotonic()
-        self._line.connect()
+        self._line.reset_for_new_connection()
 
     def _choose_handshake_response(self, name: str) -> bytes:
         """Decide whether to accept a new connection to the watchdog, and return the response code.
@@ -549,7 +551,7 @@ class _Watchdog:
         if time.monotonic() - self._heartbeat_at > HEARTBEAT_SECONDS:
             self._heartbeat_at = time.monotonic()
             self._line.send_heartbeat()
-        self._unsent += self._line.take_output()
+        self._unsent += self._line.take_outgoing_bytes()
         if self._harness is not None and self._unsent:
             try:
                 self._unsent = self._unsent[self._harness.send(self._unsent) :]

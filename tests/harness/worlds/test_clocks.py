@@ -215,7 +215,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Clock, list[set[int
     )
     clock = Clock()
     yield clock, processes
-    clock.set(NO_SKEW)
+    clock.set_skew(NO_SKEW)
 
 
 def test_who_is_forked_while_a_clock_is_set_right_is_right_too(
@@ -223,10 +223,10 @@ def test_who_is_forked_while_a_clock_is_set_right_is_right_too(
 ) -> None:
     kept, processes = clock
     processes[:] = [{sleeper}]
-    kept.set(Skew(1.0))
+    kept.set_skew(Skew(1.0))
     vdso.patch(another, Skew(1.0), 0)  # as its parent was
     processes[:] = [{sleeper}, {sleeper}, {sleeper, another}]
-    kept.set(NO_SKEW)
+    kept.set_skew(NO_SKEW)
     assert not vdso.is_patched(sleeper) and not vdso.is_patched(another)
 
 
@@ -240,7 +240,7 @@ def test_a_drift_that_is_set_again_begins_again(
         with monkeypatch.context() as patch:
             began_ns = time.time_ns() - age * 10**9
             patch.setattr(time, "time_ns", lambda began_ns=began_ns: began_ns)
-            kept.set(Skew(drift=0.5))
+            kept.set_skew(Skew(drift=0.5))
         told_ns, true_ns = kept.read_time(sleeper) or (0, 0)
         offs.append(round((told_ns - true_ns) / 100e9))
     assert offs == [5, 0]
@@ -256,13 +256,13 @@ def test_who_is_reading_a_clock_that_is_set_again_has_read_it_before_also_when_p
         reader.stdout.readline()
         vdso.patch(reader.pid, Skew(1.0), 0)
         with ptrace.stop_thread(reader.pid):
-            while not vdso._is_inside_patch(reader.pid, reader.pid):
+            while not vdso._is_at_unsafe_instruction(reader.pid, reader.pid):
                 ptrace.run(reader.pid, step=True)
             reader.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, reader.pid, os.WSTOPPED)
         vdso.patch(reader.pid, Skew(2.0), 0)
         with ptrace.stop_process(reader.pid) as threads:
-            assert not vdso._is_inside_patch(threads[0], reader.pid)
+            assert not vdso._is_at_unsafe_instruction(threads[0], reader.pid)
         # Whoever is let go runs for a moment, in the kernel, before it is paused again.
         deadline = time.monotonic() + 10
         while "State:\tT" not in Path(f"/proc/{reader.pid}/status").read_text():

@@ -38,7 +38,7 @@ def test_it_ends_though_an_answer_is_unread() -> None:
     end = HarnessTunnelEnd(Stream(encode_frame(0, b'{"ok": true}')))
     select.select([end.socket], [], [])
     end.socket.close()
-    waiting = threading.Thread(target=end.wait, daemon=True)
+    waiting = threading.Thread(target=end.wait_closed, daemon=True)
     waiting.start()
     waiting.join(10)
     assert not waiting.is_alive()

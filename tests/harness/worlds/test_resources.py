@@ -35,11 +35,11 @@ def test_who_is_born_while_there_is_little_has_as_much_as_its_parent_when_there_
     family = {parent.pid}
     monkeypatch.setattr(resources, "_list_processes", lambda: set(family))
     shortage = ResourceLimiter(lambda number: None)
-    shortage.set(ResourceLimits(descriptors=20))
+    shortage.set_limits(ResourceLimits(descriptors=20))
     print(file=parent.stdin, flush=True)
     family.add(child := int(parent.stdout.readline()))
     assert _may_open(child) == _may_open(parent.pid) < 100
-    shortage.set(NO_LIMITS)
+    shortage.set_limits(NO_LIMITS)
     assert _may_open(child) == _may_open(parent.pid) == 100
 
 
@@ -74,14 +74,14 @@ class Processes:
 
 def test_processes_run_for_their_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     processes = Processes(monkeypatch)
-    processes.shortage.set(ResourceLimits(processor=0.2))
+    processes.shortage.set_limits(ResourceLimits(processor=0.2))
     assert processes.share(10.0) == pytest.approx(0.2, abs=0.02)
 
 
 def test_who_stands_still_when_there_is_plenty_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     processes = Processes(monkeypatch)
-    processes.shortage.set(ResourceLimits(processor=0.2))
+    processes.shortage.set_limits(ResourceLimits(processor=0.2))
     processes.shortage.tick()
     assert not processes.run
-    processes.shortage.set(NO_LIMITS)
+    processes.shortage.set_limits(NO_LIMITS)
     assert processes.run

@@ -311,7 +311,7 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     engine.remove = lambda container: removed.append(container)  # type: ignore[method-assign]
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     try:
-        made._await_containers_restored()
+        made._await_cleanup_and_remove_hub()
     except SetupError as error:
         assert "remove the run's containers" not in str(error)
 
@@ -335,7 +335,7 @@ def test_cuts_that_outlive_their_hub_are_told(tmp_path: Path) -> None:
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     made._hub = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(SetupError, match="clean --machines"):
-        made._await_containers_restored()
+        made._await_cleanup_and_remove_hub()
     assert removed == [], "the hub's files say what there is to undo"
 
 

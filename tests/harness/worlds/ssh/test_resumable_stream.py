@@ -33,12 +33,12 @@ class Pair:
     def connect(self) -> None:
         self.way = [b"", b""]
         for end in self.ends:
-            end.take_output()
-            end.connect()
+            end.take_outgoing_bytes()
+            end.reset_for_new_connection()
 
     def carry(self, sender: int, count: int | None = None) -> bool:
         """Carry so many bytes, or all; whether there were any."""
-        self.way[sender] += self.ends[sender].take_output()
+        self.way[sender] += self.ends[sender].take_outgoing_bytes()
         some, self.way[sender] = (
             self.way[sender][:count],
             self.way[sender][count:] if count is not None else b"",
