@@ -30,7 +30,7 @@ from splitbrain.impl.http.server import HttpServer, serve
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.server.data_directory import refuse_newer_files
+from splitbrain.impl.server.data_directory import refuse_files_from_newer_release
 from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import assign_node_id, load
@@ -116,7 +116,7 @@ class AgentRunner:
         """Start the agent and its interfaces, run until it stops, and shut everything down."""
         for warning in self.warnings:
             log.warning("%s", warning)
-        refuse_newer_files(ports.disk)
+        refuse_files_from_newer_release(ports.disk)
         agent = self.agent = self.make(await assign_node_id(self.config, ports), ports)
         agent.reload = self.reload
         self._watches = WatchRunner(agent, ports)
@@ -128,7 +128,7 @@ class AgentRunner:
                 names = await dns.serve(agent, ports)
                 try:
                     await agent.start()
-                    self._watches.configure(agent.config.watches, agent.tokens.default)
+                    self._watches.set_watches(agent.config.watches, agent.tokens.default)
                     _install_signal_handlers(agent, api)
                     await agent.run()
                 finally:
@@ -161,9 +161,9 @@ class AgentRunner:
             raise RequestFailed(f"the configuration was not reloaded: {explain_os_error(error)}") from error
         agent.tls = contexts
         agent.config = config
-        agent.tokens.configure(config.acl)
-        agent.limits.configure(config.rate_limits)
-        self._watches.configure(config.watches, agent.tokens.default)
+        agent.tokens.apply_config(config.acl)
+        agent.limits.apply_config(config.rate_limits)
+        self._watches.set_watches(config.watches, agent.tokens.default)
         self.set_log_level(config.log_level)
         log.info("read the configuration again")
         if waiting:

@@ -166,7 +166,7 @@ class SystemDisk:
     def append(self, name: str, data: bytes) -> None:
         path = self._resolve_path(name)
         with _add_path_to_errors(path):
-            _write_all(self._get_descriptor(name, path, os.O_CREAT), data)
+            _write_all(self._get_or_open_descriptor(name, path, os.O_CREAT), data)
 
     def truncate(self, name: str, size: int) -> None:
         os.truncate(self._resolve_path(name), size)
@@ -181,8 +181,8 @@ class SystemDisk:
         path = self._resolve_path(name)
         # Duplicate the descriptor, so that it stays valid if the file is closed meanwhile.
         with _add_path_to_errors(path):
-            own = os.dup(self._get_descriptor(name, path))
-        await asyncio.to_thread(self._flush_and_close, path, own, name not in self._listed)
+            own = os.dup(self._get_or_open_descriptor(name, path))
+        await asyncio.to_thread(self._flush_and_close_descriptor, path, own, name not in self._listed)
         self._listed.add(name)
 
     async def replace(self, name: str, data: bytes) -> None:
@@ -211,7 +211,7 @@ class SystemDisk:
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         return descriptor
 
-    def _get_descriptor(self, name: str, path: Path, create: int = 0) -> int:
+    def _get_or_open_descriptor(self, name: str, path: Path, create: int = 0) -> int:
         descriptor = self._descriptors.get(name)
         if descriptor is None:
             if create:
@@ -225,7 +225,7 @@ class SystemDisk:
         if descriptor is not None:
             os.close(descriptor)
 
-    def _flush_and_close(self, path: Path, descriptor: int, with_directory: bool) -> None:
+    def _flush_and_close_descriptor(self, path: Path, descriptor: int, with_directory: bool) -> None:
         try:
             with _add_path_to_errors(path):
                 os.fdatasync(descriptor)

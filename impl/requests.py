@@ -72,13 +72,13 @@ class Identity(msgspec.Struct, frozen=True):
     """The number of manual recoveries that the cluster has been through."""
 
 
-class SessionObservers(Protocol):
+class SessionRenewalCallbacks(Protocol):
     """The callbacks that a server calls with a session's id when the session is renewed."""
 
     renewal: list[Callable[[str], None]]
 
 
-class Replica(Protocol):
+class RaftReplica(Protocol):
     """The interface through which requests use a server's Raft log and state machine.
 
     `impl.server.driver.Driver` implements it.
@@ -89,7 +89,7 @@ class Replica(Protocol):
     pending_coordinates: dict[str, NodeCoordinate]
 
     @property
-    def observers(self) -> SessionObservers: ...
+    def observers(self) -> SessionRenewalCallbacks: ...
 
     async def propose(self, command: bytes) -> Any: ...
 
@@ -121,7 +121,7 @@ class ServerContext(Protocol):
     def core(self) -> Raft: ...
 
     @property
-    def driver(self) -> Replica: ...
+    def driver(self) -> RaftReplica: ...
 
     def identity(self) -> Identity: ...
 

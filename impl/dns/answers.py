@@ -123,11 +123,11 @@ async def respond(
     try:
         query = dns.message.from_wire(wire, ignore_trailing=True)
     except dns.exception.DNSException:
-        return _format_error_response(wire)
+        return _build_formerr_response(wire)
     if query.flags & dns.flags.QR:
         return None  # responding to a response could make two servers loop
     if query.opcode() == dns.opcode.QUERY and len(query.question) != 1:
-        return _format_error_response(wire)
+        return _build_formerr_response(wire)
     response = dns.message.make_response(query, our_payload=DATAGRAM_BYTES_MAX)
     found: Sequence[AnswerRecords] = ()
     if query.opcode() != dns.opcode.QUERY:
@@ -160,7 +160,7 @@ async def respond(
     )
 
 
-def _format_error_response(wire: bytes) -> bytes | None:
+def _build_formerr_response(wire: bytes) -> bytes | None:
     """Return a FORMERR response to a malformed message, or None if it has no header or is a response."""
     if len(wire) < 12 or wire[2] & 0x80:
         return None
@@ -219,10 +219,10 @@ class _DnsLookup:
         self._config = agent.config.dns
         self._name = name
         self._kind = kind
-        self._domain = self._choose_domain(name)
+        self._domain = self._find_matching_domain(name)
         self._datacenter = agent.config.datacenter
 
-    def _choose_domain(self, name: Name) -> Name:
+    def _find_matching_domain(self, name: Name) -> Name:
         """Return the configured domain that `name` belongs to: `alt_domain` if only that matches, else
         `domain`."""
         domain = dns.name.from_text(self._config.domain)
@@ -265,24 +265,24 @@ class _DnsLookup:
         for place in reversed(range(len(labels))):
             label, before = labels[place], labels[:place]
             if label in ("service", "query", "node", "addr"):
-                self._select_datacenter(labels[place + 1 :])
+                self._set_datacenter_from_labels(labels[place + 1 :])
                 if not before:
                     raise NoSuchName
                 if label == "service":
                     return await self._look_up_service(*_parse_service_and_tag(before))
                 if label == "query":
-                    return await self._look_up_prepared_query(_parse_query_name(before))
+                    return await self._look_up_prepared_query(_parse_prepared_query_name(before))
                 if label == "node":
                     return await self._look_up_node(".".join(before))
                 return self._look_up_hex_address(before)
             if label.startswith("_") and self._kind == RdataType.SRV:  # `service` may be left out
-                self._select_datacenter(labels[place + 1 :])
+                self._set_datacenter_from_labels(labels[place + 1 :])
                 return await self._look_up_service(*_parse_service_and_tag([*before, label]))
         if labels:
             raise NoSuchName
         return ()
 
-    def _select_datacenter(self, datacenter: Sequence[str]) -> None:
+    def _set_datacenter_from_labels(self, datacenter: Sequence[str]) -> None:
         """Set the datacenter to query from the name's labels, such as `dc2` in `web.service.dc2.consul`.
 
         The form `dc2.dc` is accepted too, and no labels mean the local datacenter. Raises NoSuchName for any
@@ -452,7 +452,7 @@ def _parse_service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
     return labels[-1], ".".join(labels[:-1])
 
 
-def _parse_query_name(labels: Sequence[str]) -> str:
+def _parse_prepared_query_name(labels: Sequence[str]) -> str:
     """Parse a prepared query's name, which may have dots or the form `_geo._tcp` (RFC 2782)."""
     if len(labels) > 1 and labels[0].startswith("_") and labels[-1].startswith("_"):
         return ".".join(labels[:-1])[1:]

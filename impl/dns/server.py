@@ -91,7 +91,7 @@ class DnsServer:
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer the length-prefixed queries on one TCP connection, one at a time."""
         client = cast(Address, writer.get_extra_info("peername"))[0]
-        if not self._connection_limit.admit(client):
+        if not self._connection_limit.try_acquire(client):
             writer.close()
             return
         try:

@@ -30,7 +30,7 @@ log = logging.getLogger("agent.http")
 _STATUS = {FailureCode.DENIED: 403, FailureCode.RETRY_ELSEWHERE: 429, FailureCode.RETRY_LATER: 503}
 
 
-class RoutedAgent(Agent, Protocol):
+class AgentWithRoutes(Agent, Protocol):
     """An `Agent` that also provides the routing table of its HTTP API."""
 
     @property
@@ -42,7 +42,7 @@ class RoutedAgent(Agent, Protocol):
 class Application:
     """The /v1 API of one agent, as an ASGI application."""
 
-    def __init__(self, agent: RoutedAgent) -> None:
+    def __init__(self, agent: AgentWithRoutes) -> None:
         self._agent = agent
         routes = [(path.encode(), route) for path, route in agent.routes.items()]
         self._exact = {path: route for path, route in routes if not path.endswith(b"/")}
@@ -84,7 +84,7 @@ class Application:
             )
         headers = [*self._always, *response.headers]
         if response.stream is not None:
-            await _send_stream(response.status, headers, response.stream, send)
+            await _send_streaming_response(response.status, headers, response.stream, send)
             return
         length = sum(map(len, response.pieces)) if response.pieces else len(response.body)
         headers.append((b"content-length", b"%d" % length))
@@ -127,7 +127,7 @@ class Application:
         return bool(client) and any(ipaddress.ip_address(client) in network for network in self._writers)
 
 
-async def _send_stream(
+async def _send_streaming_response(
     status: int, headers: Sequence[tuple[bytes, bytes]], pieces: AsyncIterator[bytes], send: Send
 ) -> None:
     await send({"type": "http.response.start", "status": status, "headers": headers})

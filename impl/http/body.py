@@ -49,7 +49,7 @@ def decode(data: bytes, kind: type[Kind]) -> Kind:
 def convert(value: Any, kind: type[Kind]) -> Kind:
     """Convert a decoded JSON or HCL value to `kind`. Raises ValueError for any invalid input."""
     try:
-        made = msgspec.convert(_normalize_names(value, _type_info(kind)), kind)
+        made = msgspec.convert(_normalize_field_names(value, _type_info(kind)), kind)
         msgspec.msgpack.encode(made)  # RPC must be able to carry it: numbers are limited to 64 bits
     except (msgspec.MsgspecError, RecursionError, OverflowError) as error:
         raise ValueError(str(error)) from error
@@ -68,7 +68,7 @@ def _index_fields_by_lowercase_name(kind: type[msgspec.Struct]) -> Mapping[str, 
     return {field.encode_name.lower(): (field.encode_name, field.type) for field in info.fields}
 
 
-def _normalize_names(value: Any, kind: inspect.Type) -> Any:
+def _normalize_field_names(value: Any, kind: inspect.Type) -> Any:
     """Return `value` with its field names spelled as in the struct `kind`, and with null fields removed."""
     match kind, value:
         case inspect.StructType(), dict():
@@ -78,26 +78,26 @@ def _normalize_names(value: Any, kind: inspect.Type) -> Any:
                 if field is None:
                     raise ValueError(f"json: unknown field {msgspec.json.encode(name).decode()}")
                 if one is not None:
-                    named[field[0]] = _normalize_names(one, field[1])
+                    named[field[0]] = _normalize_field_names(one, field[1])
             return named
         case ((inspect.ListType() | inspect.VarTupleType()), list()):
-            return [_normalize_names(one, kind.item_type) for one in value]
+            return [_normalize_field_names(one, kind.item_type) for one in value]
         case inspect.DictType(), dict():
-            return {name: _normalize_names(one, kind.value_type) for name, one in value.items()}
+            return {name: _normalize_field_names(one, kind.value_type) for name, one in value.items()}
         case inspect.UnionType(), _:
             structs = [
                 one for one in kind.types if isinstance(one, inspect.StructType | inspect.VarTupleType)
             ]
-            return _normalize_names(value, structs[0]) if structs else value
+            return _normalize_field_names(value, structs[0]) if structs else value
         case inspect.AnyType(), _:
-            _check_depth(value, DEPTH_MAX)
+            _check_nesting_depth(value, DEPTH_MAX)
     return value
 
 
-def _check_depth(value: Any, left: int) -> None:
+def _check_nesting_depth(value: Any, left: int) -> None:
     """Raise ValueError if `value` is nested more than `left` levels deep."""
     if isinstance(value, dict | list):
         if not left:
             raise ValueError(f"a value is nested more than {DEPTH_MAX} levels deep")
         for one in value.values() if isinstance(value, dict) else value:
-            _check_depth(one, left - 1)
+            _check_nesting_depth(one, left - 1)

@@ -37,7 +37,7 @@ _BROKEN_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _Parsed = TypeVar("_Parsed")
 
 
-def _cache_short_queries(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes], _Parsed]:
+def _cache_short_query_strings(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes], _Parsed]:
     """Decorate a parser with an LRU cache for short query strings."""
     parse_cached = lru_cache(CACHE_SIZE)(parse)
 
@@ -48,7 +48,7 @@ def _cache_short_queries(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes],
     return parse_with_cache
 
 
-@_cache_short_queries
+@_cache_short_query_strings
 def parse_parameters(query: bytes) -> Parameters:
     """Parse a query string into its values by name. Raises HttpError 400 if it is not UTF-8."""
     try:
@@ -58,7 +58,7 @@ def parse_parameters(query: bytes) -> Parameters:
     return MappingProxyType(dict(reversed(pairs)))
 
 
-@_cache_short_queries
+@_cache_short_query_strings
 def parse_options(query: bytes) -> Options:
     """Parse the datacenter, consistency and blocking parameters. Raises HttpError 400 with Consul's
     messages."""

@@ -17,7 +17,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from splitbrain.impl.config import HttpConfig
-from splitbrain.impl.http.application import Application, RoutedAgent
+from splitbrain.impl.http.application import AgentWithRoutes, Application
 from splitbrain.impl.net.addresses import UNIX
 from splitbrain.impl.net.connection_limit import ConnectionLimiter
 from splitbrain.impl.ports import Listener, Ports
@@ -55,7 +55,7 @@ class _OrderedSet(dict[Any, None]):
         self.pop(value, None)
 
 
-class _LimitedProtocol(HttpToolsProtocol):
+class _HttpProtocolWithLimits(HttpToolsProtocol):
     """uvicorn's protocol, with limits on header size, header time and connections per client."""
 
     connection_limit: ConnectionLimiter
@@ -72,7 +72,7 @@ class _LimitedProtocol(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
         address = self.client[0] if self.client else ""
-        if self.connection_limit.admit(address):
+        if self.connection_limit.try_acquire(address):
             self._counted_address = address
             self._deadline = self.loop.call_later(KEEP_ALIVE_SECONDS, transport.close)
         else:
@@ -81,7 +81,7 @@ class _LimitedProtocol(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._cancel_deadline()
+        self._cancel_close_timer()
         if self._counted_address is not None:
             self.connection_limit.release(self._counted_address)
 
@@ -93,12 +93,12 @@ class _LimitedProtocol(HttpToolsProtocol):
         if self._head_bytes > HEAD_BYTES_MAX:
             self._send_error_and_close(_HEAD_TOO_LARGE)
         elif not self._head_bytes or self._in_message:
-            self._cancel_deadline()
+            self._cancel_close_timer()
         elif self._deadline is None or self._head_bytes == len(data):
-            self._cancel_deadline()
+            self._cancel_close_timer()
             self._deadline = self.loop.call_later(HEAD_SECONDS, self._send_error_and_close, _HEAD_TOO_SLOW)
 
-    def _cancel_deadline(self) -> None:
+    def _cancel_close_timer(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
@@ -182,14 +182,14 @@ def _set_socket_permissions(path: str, where: HttpConfig) -> None:
         os.chmod(path, where.socket_mode)
 
 
-class _ClosingProtocol(asyncio.Protocol):
+class _CloseOnConnectProtocol(asyncio.Protocol):
     """A protocol that closes each connection at once. HTTPS uses it while there is no certificate."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport.close()
 
 
-async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
+async def serve(agent: AgentWithRoutes, ports: Ports) -> HttpServer:
     """Start the HTTP server on the configured addresses. Raises OSError if a port is taken."""
     config = Config(
         cast(Any, Application(agent)),
@@ -212,7 +212,7 @@ async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
     connection_limit = ConnectionLimiter(agent.config.http_max_conns_per_client)
 
     def make_protocol() -> asyncio.Protocol:
-        made = _LimitedProtocol(config, state, {}, loop)
+        made = _HttpProtocolWithLimits(config, state, {}, loop)
         made.connection_limit = connection_limit
         return made
 
@@ -221,7 +221,7 @@ async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
         change."""
         context = agent.tls.https
         if context is None:
-            return _ClosingProtocol()
+            return _CloseOnConnectProtocol()
         made = TlsProtocol(make_protocol(), Session(context, server_side=True))
         deadline = loop.call_later(
             agent.config.https_handshake_timeout_ns / 1e9, lambda: made.transport.abort()

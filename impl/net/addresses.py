@@ -20,7 +20,7 @@ UNIX = "unix://"
 def parse_listen_addresses(text: str) -> tuple[str, ...]:
     """Expand a list of listen addresses, and return them normalized and without duplicates. Raises
     ValueError."""
-    found = address_templates.expand(text).split()
+    found = address_templates.expand_templates(text).split()
     return tuple(dict.fromkeys(one if one.startswith(UNIX) else normalize_ip(one) for one in found))
 
 

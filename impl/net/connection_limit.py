@@ -16,7 +16,7 @@ class ConnectionLimiter:
         self._limit = limit
         self._connections: Counter[str] = Counter()
 
-    def admit(self, address: str) -> bool:
+    def try_acquire(self, address: str) -> bool:
         """Count a new connection, or return False if it exceeds the limit. Call `release` when it ends."""
         if self._limit and self._connections[address] >= self._limit:
             return False

@@ -47,10 +47,10 @@ from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
 from splitbrain.impl.server.servers import (
     ServerList,
+    build_common_gossip_tags,
     build_lan_tags,
     describe_incompatibility,
-    find_rejection_reasons,
-    make_common_tags,
+    find_reasons_to_reject_members,
 )
 from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import StateMachine
@@ -127,7 +127,7 @@ class Agent:
         if config.acl.enabled:
             self._guard = AclGuard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
             self._router.guard = self._guard
-        self._pool.gossip.reject_members = self._find_rejection_reasons
+        self._pool.gossip.reject_members = self._find_reasons_to_reject_members
         self.local = LocalState(config, ports, self.request, self.members, self.tokens)
         self.events = EventBuffer(config.node_name, self.local)
         self.reload: Callable[[], Awaitable[Sequence[str]]] = _reload_nothing
@@ -155,15 +155,15 @@ class Agent:
             await self._start_server()
         if self.wan is not None:
             # Open the WAN pool first: other servers add this one to it as soon as it appears in the LAN pool.
-            await self._open_wan(self.wan)
+            await self._open_wan_pool(self.wan)
         await self._pool.open()
         if self.wan is not None:
             self._spawn_task(self.wan.join_configured_wan_addresses())
-            self._spawn_task(self.wan.run_flood_join())
+            self._spawn_task(self.wan.run_flood_join_loop())
         self._on_members_changed()
         self._spawn_task(self._join_configured_addresses())
         self._spawn_task(self._router.run_rebalance_loop())
-        self._spawn_task(self.local.keep_in_sync())
+        self._spawn_task(self.local.run_catalog_sync_loop())
         self._spawn_task(self.local.reap_critical_services())
         self._spawn_task(send_coordinate_updates(self, self._ports))
         log.info(
@@ -174,7 +174,7 @@ class Agent:
             self.config.node_id,
         )
 
-    async def _open_wan(self, wan: WanPool) -> None:
+    async def _open_wan_pool(self, wan: WanPool) -> None:
         """Open the WAN gossip pool. Raises OSError if its port is taken, with one exception.
 
         If the WAN port is the default, the server port is not, and no WAN join is configured, the server
@@ -195,7 +195,7 @@ class Agent:
             log.warning("no WAN pool, and so no other datacenters: %s (see -serf-wan-port)", error.strerror)
             wan.pool.close()
             self.wan = self._router.wan = None
-            self._pool.gossip.set_tags(make_common_tags(config), self.now_ns())
+            self._pool.gossip.set_tags(build_common_gossip_tags(config), self.now_ns())
 
     @property
     def raft(self) -> Raft | None:
@@ -224,13 +224,13 @@ class Agent:
         self._router.become_server(self._driver, founder, self._pool)
         duties = DUTIES
         if self._guard is not None:
-            self._guard.use_store_if_primary(machine.store)
-            duties = (*DUTIES, self._guard.maintain_tokens)
+            self._guard.use_store_if_primary_datacenter(machine.store)
+            duties = (*DUTIES, self._guard.create_builtins_and_reap_tokens)
         self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._handle_rpc)
         await self._server_port.open()
         self._membership = Membership(config, ports, self._driver, founder, self._router, self.members)
         self._leadership = self._make_leadership(
-            self._driver, ports.clock, self.members, (self._membership.reconcile, *duties)
+            self._driver, ports.clock, self.members, (self._membership.reconcile_raft_with_gossip, *duties)
         )
         if config.serf_wan_port is not None:
             self.wan = WanPool(
@@ -242,9 +242,9 @@ class Agent:
                 lambda: get_cluster(machine.store).id,
                 self._on_members_changed,
             )
-            machine.store[CLUSTER].watches.on_key("", self.wan.request_flood_join)
+            machine.store[CLUSTER].watches.on_key("", self.wan.wake_flood_join_loop)
             self._router.wan = self.wan
-        self._spawn_task(self._membership.bootstrap())
+        self._spawn_task(self._membership.bootstrap_cluster())
         self._spawn_task(
             self._driver.run_snapshot_loop(config.raft_snapshot_interval_ns, config.raft_snapshot_threshold)
         )
@@ -257,7 +257,7 @@ class Agent:
             if not isinstance(error, Exception):
                 return
             if self._driver is not None:
-                self._driver.fail(error)
+                self._driver.stop_with_error(error)
             elif not self._failed.done():
                 self._failed.set_exception(error)
 
@@ -321,7 +321,7 @@ class Agent:
         await self.hand_over_leadership()
         await asyncio.gather(*(pool.leave() for pool in self._list_pools()))
         if self._membership is not None:
-            await self._membership.await_removal()
+            await self._membership.wait_until_removed_from_raft()
         await self.stop(leave=False)
 
     # --- Requests
@@ -329,9 +329,9 @@ class Agent:
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Handle a request locally or forward it to a server, and return the reply. Raises RequestFailed."""
         self._requests += 1
-        self.limits.admit_outgoing(request)
+        self.limits.enforce_outgoing_limit(request)
         if self._driver is not None:
-            self.limits.admit_incoming(request, self._driver.core.role)
+            self.limits.enforce_incoming_limit(request, self._driver.core.role)
         try:
             return await self._router.request(request, options)
         except RequestFailed:
@@ -340,7 +340,7 @@ class Agent:
 
     async def _handle_rpc(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
         """Handle an RPC from another agent. Raises RequestFailed."""
-        self.limits.admit_incoming(request, self._router.core.role)
+        self.limits.enforce_incoming_limit(request, self._router.core.role)
         return await self._router.handle_rpc(request, options, forwarded)
 
     async def resolve_token(self, token: str) -> Authorizer:
@@ -434,7 +434,9 @@ class Agent:
         elsewhere = None if self.wan is None else self.wan.find_datacenter(server)
         return elsewhere or self.config.datacenter
 
-    def _find_rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    def _find_reasons_to_reject_members(
+        self, candidates: Mapping[str, Mapping[str, str]]
+    ) -> Mapping[str, str]:
         """Return the candidates that may not join the LAN pool, as a map from name to reason.
 
         `candidates` maps each name to its gossip tags.
@@ -444,7 +446,7 @@ class Agent:
             is_peer = self.raft is not None and self.raft.configuration.get(server) is not None
             if is_peer and (why := describe_incompatibility(name, tags)):
                 self._router.incompatible[server] = why
-        return find_rejection_reasons(candidates, self.members(), self.config.datacenter)
+        return find_reasons_to_reject_members(candidates, self.members(), self.config.datacenter)
 
     def _on_members_changed(self) -> None:
         servers = []
@@ -462,7 +464,7 @@ class Agent:
         self._servers.update(servers)
         alive = {server.address for server in servers}
         if self.wan is not None:
-            self.wan.request_flood_join()
+            self.wan.wake_flood_join_loop()
             alive, failed = alive | self.wan.alive_addresses, failed | self.wan.failed_addresses
         self._router.on_members_changed(alive, failed)
         if self._membership is not None:

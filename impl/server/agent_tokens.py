@@ -37,7 +37,7 @@ NAMES = {
 log = logging.getLogger("agent.acl")
 
 
-class _ApiTokens(msgspec.Struct, frozen=True, omit_defaults=True):
+class _TokenOverrides(msgspec.Struct, frozen=True, omit_defaults=True):
     """The tokens set through the API. They override the configured ones."""
 
     agent: str | None = None
@@ -57,21 +57,21 @@ class AgentTokens:
         """Load the persisted tokens. Raises StateError if the file is damaged."""
         self._config = config
         self._disk = disk
-        self._api_tokens = _ApiTokens()
+        self._api_tokens = _TokenOverrides()
         self._update_lock = asyncio.Lock()
         if config.enable_token_persistence and FILE in disk.names():
             try:
-                self._api_tokens = msgspec.json.decode(disk.read(FILE), type=_ApiTokens)
+                self._api_tokens = msgspec.json.decode(disk.read(FILE), type=_TokenOverrides)
             except msgspec.MsgspecError as error:
                 raise StateError(f"{FILE} in the data directory is damaged. Remove it") from error
         self.default = self._get_effective_token("default")
         """The token for requests that carry none."""
 
-    def configure(self, config: AclConfig) -> None:
+    def apply_config(self, config: AclConfig) -> None:
         """Use the tokens of a reloaded configuration. A token that was set through the API has priority."""
         before, self._config = self._config.tokens, config
         self.default = self._get_effective_token("default")
-        for name in _ApiTokens.__struct_fields__:
+        for name in _TokenOverrides.__struct_fields__:
             if getattr(config.tokens, name) not in (getattr(before, name), self._get_effective_token(name)):
                 log.warning("acl.tokens.%s is overridden: change it with `acl set-agent-token`", name)
 

@@ -69,7 +69,7 @@ class PaxosState(msgspec.Struct, frozen=True):
     """The decided configuration, once it is known."""
 
 
-class WrongServer(RequestFailed):
+class WrongServerError(RequestFailed):
     """A request was meant for another server: the caller has an outdated address."""
 
     def __init__(self, server: str) -> None:
@@ -92,7 +92,11 @@ class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise
     ballot: Ballot
 
     async def execute(self, server: ServerContext) -> PromiseResponse:
-        return await _get_bootstrapper(server).require_own_id(self.server).promise(self.ballot)
+        return (
+            await _get_bootstrapper(server)
+            .require_matching_server_id(self.server)
+            .handle_promise_request(self.ballot)
+        )
 
 
 class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
@@ -105,8 +109,8 @@ class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
     async def execute(self, server: ServerContext) -> bool:
         return (
             await _get_bootstrapper(server)
-            .require_own_id(self.server)
-            .accept(AcceptedProposal(self.ballot, self.configuration))
+            .require_matching_server_id(self.server)
+            .handle_accept_request(AcceptedProposal(self.ballot, self.configuration))
         )
 
 
@@ -116,7 +120,7 @@ class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
     configuration: Configuration
 
     async def execute(self, server: ServerContext) -> bool:
-        await _get_bootstrapper(server).apply_decision(self.configuration)
+        await _get_bootstrapper(server).apply_decided_configuration(self.configuration)
         return True
 
 
@@ -159,24 +163,24 @@ class Bootstrapper:
         """Whether the cluster was bootstrapped without this server."""
         return self._ledger.founded is not None and self._ledger.founded.get(self._server) is None
 
-    def require_own_id(self, server: str) -> Bootstrapper:
+    def require_matching_server_id(self, server: str) -> Bootstrapper:
         """Return `self` if `server` is this server's id. Raises RequestFailed otherwise."""
         if server != self._server:
-            raise WrongServer(server)
+            raise WrongServerError(server)
         return self
 
     async def finish_interrupted_bootstrap(self) -> None:
         """Finish a bootstrap that was decided before the last restart."""
         if self._ledger.founded is not None:
-            await self.apply_decision(self._ledger.founded)
+            await self.apply_decided_configuration(self._ledger.founded)
 
-    async def promise(self, ballot: Ballot) -> PromiseResponse:
+    async def handle_promise_request(self, ballot: Ballot) -> PromiseResponse:
         async with self._write_lock:
             if ballot > self._ledger.promised and self._is_ballot_within_round_limit(ballot):
                 await self._save_paxos_state(msgspec.structs.replace(self._ledger, promised=ballot))
             return PromiseResponse(self._ledger, self.has_cluster)
 
-    async def accept(self, accepted: AcceptedProposal) -> bool:
+    async def handle_accept_request(self, accepted: AcceptedProposal) -> bool:
         async with self._write_lock:
             if accepted.ballot < self._ledger.promised or not self._is_ballot_within_round_limit(
                 accepted.ballot
@@ -188,7 +192,7 @@ class Bootstrapper:
     def _is_ballot_within_round_limit(self, ballot: Ballot) -> bool:
         return ballot.round <= self._ledger.promised.round + ROUND_STEP_MAX
 
-    async def apply_decision(self, configuration: Configuration) -> None:
+    async def apply_decided_configuration(self, configuration: Configuration) -> None:
         """Record the decided configuration, and bootstrap Raft if this server is in it and has no cluster
         yet.
 
@@ -211,7 +215,7 @@ class Bootstrapper:
 
     # --- Proposing
 
-    async def propose(
+    async def try_to_form_cluster(
         self, servers: Sequence[ServerInfo], expect: int, peer: BootstrapPeer, ports: Ports
     ) -> bool:
         """Run one Paxos round among `servers` to decide the initial Raft configuration, or to learn an
@@ -221,7 +225,7 @@ class Bootstrapper:
         Returns whether a cluster exists afterwards, with or without this server.
         """
         if self._ledger.founded is not None:
-            await self.apply_decision(self._ledger.founded)
+            await self.apply_decided_configuration(self._ledger.founded)
             return True
         last = self._ledger.promised.round
         ballot = Ballot(min(max(self._round, last) + 1, last + ROUND_STEP_MAX), self._server)

@@ -26,7 +26,7 @@ FORMATS: dict[str, tuple[int, Callable[..., Any]]] = {
 """The newest version that this program reads, and the decoder, by file name."""
 
 
-def refuse_newer_files(disk: Disk) -> None:
+def refuse_files_from_newer_release(disk: Disk) -> None:
     """Raise StateError if a newer release wrote one of the files.
 
     Call this before anything else reads or writes the directory: a file's own reader would report it as

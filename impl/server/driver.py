@@ -207,8 +207,8 @@ class Driver:
                 )
         except MisdirectedMessage as error:
             log.debug("%s", error)
-        except Exception as error:  # see `fail`
-            self.fail(error)
+        except Exception as error:  # see `stop_with_error`
+            self.stop_with_error(error)
         self._schedule_core_step()
 
     async def propose(self, command: bytes) -> Any:
@@ -255,7 +255,7 @@ class Driver:
         """Return whether the leader lease is valid, so that `default` reads need no round trip."""
         return self.core.is_lease_valid(self._clock.monotonic_ns())
 
-    def change_configuration(self, change: ConfigurationChange) -> int:
+    def propose_configuration_change(self, change: ConfigurationChange) -> int:
         """Propose a configuration change, and return its log index. Raises ProposalRefused."""
         index = self.core.propose_configuration(change, self._clock.monotonic_ns())
         self._schedule_core_step()
@@ -265,7 +265,7 @@ class Driver:
         """Propose a configuration change, and wait until it is committed. Raises the same errors as
         `propose`."""
         future: asyncio.Future[Any] = self._loop.create_future()
-        index = self.change_configuration(change)
+        index = self.propose_configuration_change(change)
         self._proposed[index] = (self.core.term, self._clock.monotonic_ns(), future)
         await future
 
@@ -309,8 +309,8 @@ class Driver:
         try:
             self._step_core_and_execute_effects()
             self._notify_observers()
-        except Exception as error:  # see `fail`
-            self.fail(error)
+        except Exception as error:  # see `stop_with_error`
+            self.stop_with_error(error)
             return
         self._set_timer()
 
@@ -386,7 +386,7 @@ class Driver:
             self.core.on_applied(entries[at_once - 1].index)
         if at_once < len(entries):
             self._backlog.extend(entries[at_once:])
-            self._catching_up = self._loop.create_task(self._apply_backlog())
+            self._catching_up = self._loop.create_task(self._apply_deferred_entries())
 
     def _prepare_entry_in_steps(self, entry: Entry) -> Iterator[None] | None:
         return self.machine.prepare(entry.index, entry.data) if entry.kind == EntryKind.COMMAND else None
@@ -400,12 +400,12 @@ class Driver:
                 if self.failed.done():
                     return
             self.core.on_applied(snapshot.index)
-        except Exception as error:  # see `fail`
-            self.fail(error)
+        except Exception as error:  # see `stop_with_error`
+            self.stop_with_error(error)
             return
-        await self._apply_backlog()
+        await self._apply_deferred_entries()
 
-    async def _apply_backlog(self) -> None:
+    async def _apply_deferred_entries(self) -> None:
         """Apply the backlog of committed entries. Yields to the event loop regularly."""
         entries = size = 0
         try:
@@ -427,8 +427,8 @@ class Driver:
             self._schedule_core_step()
             for _ in self.machine.store.free_replaced_rows():
                 await asyncio.sleep(0)
-        except Exception as error:  # see `fail`
-            self.fail(error)
+        except Exception as error:  # see `stop_with_error`
+            self.stop_with_error(error)
 
     def _apply_entry(self, entry: Entry) -> None:
         result: Any = None
@@ -539,8 +539,8 @@ class Driver:
                     self.core.on_synced(max(w.effects.batch for w in batch), self._clock.monotonic_ns())
                 self._writing = False
                 self._schedule_core_step()
-        except Exception as error:  # see `fail`
-            self.fail(error)
+        except Exception as error:  # see `stop_with_error`
+            self.stop_with_error(error)
 
     def _dequeue_write_batch(self) -> list[_WriteJob]:
         """Dequeue the next batch of writes. A received snapshot replaces the log, so it is a batch of its
@@ -609,7 +609,7 @@ class Driver:
             await self._storage.install(snapshot)
             self.core.compact(snapshot)
         except (StorageError, InvariantViolation) as error:
-            self.fail(error)
+            self.stop_with_error(error)
             return
         self._snapshot_bytes = len(snapshot.data)
         self.counts.snapshots += 1
@@ -617,7 +617,7 @@ class Driver:
 
     # --- Stopping
 
-    def fail(self, error: Exception) -> None:
+    def stop_with_error(self, error: Exception) -> None:
         """Stop the driver permanently because of `error`. Pending calls never complete, because the agent is
         about to exit.
 

@@ -56,7 +56,7 @@ class FramedConnection(asyncio.Protocol):
 
     def on_protocol_byte(self, kind: int) -> None:
         """Handle the first byte from the peer, which selects the protocol (RPC or Raft). Subclasses set the
-        `received` and `lost` callbacks, or call `reject`."""
+        `received` and `lost` callbacks, or call `log_and_abort`."""
 
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer
@@ -78,7 +78,7 @@ class FramedConnection(asyncio.Protocol):
         while self._transport is not None and size - start >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(data, start)
             if length > FRAME_BYTES_MAX:
-                self.reject(f"a frame of {length} bytes; the limit is {FRAME_BYTES_MAX}")
+                self.log_and_abort(f"a frame of {length} bytes; the limit is {FRAME_BYTES_MAX}")
                 break
             first, end = start + _LENGTH.size, start + _LENGTH.size + length
             if size < end:
@@ -104,7 +104,7 @@ class FramedConnection(asyncio.Protocol):
         return self._transport is not None
 
     @property
-    def unfinished_bytes(self) -> int:
+    def partial_frame_bytes(self) -> int:
         """The number of bytes buffered for an incomplete frame."""
         return len(self._buffer)
 
@@ -112,7 +112,7 @@ class FramedConnection(asyncio.Protocol):
     def unsent_bytes(self) -> int:
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
-    def reject(self, why: str) -> None:
+    def log_and_abort(self, why: str) -> None:
         """Log a protocol violation by the peer, and abort the connection."""
         log.warning("closed the connection with %s: %s", self.peer, why)
         self.abort()

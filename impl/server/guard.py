@@ -112,12 +112,12 @@ class AclGuard:
             Rule("node", "", True, Access.READ),
         )
 
-    def use_store_if_primary(self, store: Store) -> None:
+    def use_store_if_primary_datacenter(self, store: Store) -> None:
         """Resolve tokens from this server's `store`, if this is the primary datacenter."""
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
 
-    async def maintain_tokens(self, leader: Leader) -> None:
+    async def create_builtins_and_reap_tokens(self, leader: Leader) -> None:
         """Create the built-in policy and tokens, then keep reaping expired tokens. This is a leader duty."""
         if self._store is None:  # only the primary datacenter stores tokens
             return
@@ -168,11 +168,11 @@ class AclGuard:
             return lambda: authority
         if self._store is not None:
             store = self._store
-            return lambda: self._resolve_locally(store, secret)
-        identity = await self._resolve_remotely(secret)
+            return lambda: self._resolve_token_from_store(store, secret)
+        identity = await self._resolve_token_from_cache_or_server(secret)
         return lambda: self._get_authorizer(identity)
 
-    def _resolve_locally(self, store: Store, secret: str) -> Authorizer:
+    def _resolve_token_from_store(self, store: Store, secret: str) -> Authorizer:
         identity = resolve_identity(store, secret, self._config.datacenter)
         if identity is None or 0 < identity.expires_ns < self._ports.clock.wall_ns():
             missing = "" if is_bootstrapped(store) else f"{NOT_BOOTSTRAPPED}: "
@@ -190,7 +190,7 @@ class AclGuard:
             return Authorizer((), allows, "primary-dc-down")
         return _compile_authorizer(identity.rules, self._acl.default_allows, identity.accessor)
 
-    async def _resolve_remotely(self, secret: str) -> Identity | None:
+    async def _resolve_token_from_cache_or_server(self, secret: str) -> Identity | None:
         """Resolve a token from the cache or from a server. Returns None if the down policy must decide.
 
         Raises RequestFailed if the token does not exist or has expired.
@@ -230,7 +230,7 @@ class AclGuard:
 
     # --- Authorizing requests on a server
 
-    def route_to_primary(self, request: Request[Any], options: Options) -> Options:
+    def route_to_primary_datacenter(self, request: Request[Any], options: Options) -> Options:
         """Return `options`, redirected to the primary datacenter for requests on tokens, policies and roles.
 
         Raises RequestFailed if a secondary datacenter cannot forward the request.
@@ -244,7 +244,7 @@ class AclGuard:
             raise RequestFailed("Local tokens are disabled")
         return msgspec.structs.replace(options, datacenter=primary)
 
-    def _make_context(self, authority: Authorizer, store: Store) -> AclContext:
+    def _make_acl_context(self, authority: Authorizer, store: Store) -> AclContext:
         return AclContext(authority, store, self._ports.clock.wall_ns(), self._acl.enable_key_list_policy)
 
     async def authorize(self, request: Request[Any], options: Options, store: Store) -> AclContext | None:
@@ -254,21 +254,23 @@ class AclGuard:
         """
         if type(request) in self._open_to_all:
             return None
-        context = self._make_context(await self.resolve_token(options.token), store)
+        context = self._make_acl_context(await self.resolve_token(options.token), store)
         _authorize(request, context)
         return context
 
-    async def filter_query(self, query: Query[Result], options: Options, store: Store) -> FilteredQuery:
+    async def wrap_query_with_acl_filter(
+        self, query: Query[Result], options: Options, store: Store
+    ) -> FilteredQuery:
         """Wrap a query so that its result is filtered by the caller's permissions. Raises RequestFailed."""
         if isinstance(query, ResolveToken) and query.datacenter != self._config.datacenter:
             abroad = ResolveToken(query.secret, query.datacenter, global_only=True)
-            return FilteredQuery(abroad, lambda: self._make_context(UNCHECKED, store))
+            return FilteredQuery(abroad, lambda: self._make_acl_context(UNCHECKED, store))
         if type(query) in self._open_to_all:
-            return FilteredQuery(query, lambda: self._make_context(UNCHECKED, store))
+            return FilteredQuery(query, lambda: self._make_acl_context(UNCHECKED, store))
         resolver = await self._make_token_resolver(_find_prepared_query_token(query, store) or options.token)
-        return FilteredQuery(query, lambda: self._make_context(resolver(), store))
+        return FilteredQuery(query, lambda: self._make_acl_context(resolver(), store))
 
-    async def propose(
+    async def authorize_and_propose(
         self,
         command: Command[Result],
         options: Options,
@@ -296,7 +298,7 @@ class FilteredQuery:
         """Whether ACLs removed anything from the last result."""
 
     @property
-    def authority(self) -> Authorizer:
+    def authorizer(self) -> Authorizer:
         """The caller's permissions as this server knows them. The object is the same until they change.
 
         Raises RequestFailed.

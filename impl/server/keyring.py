@@ -51,7 +51,7 @@ class PoolKeys:
         assert self._keyring is not None
         return self._keyring
 
-    async def load(self) -> bool:
+    async def load_or_create_keyring(self) -> bool:
         """Load the keyring file, or create it from the configured key. Returns whether encryption is enabled.
 
         Raises BrokenConfig if the file is invalid.
@@ -124,7 +124,7 @@ class PoolKeys:
 
     # --- Keyring queries from other members
 
-    async def handle_query(self, question: str, payload: bytes) -> KeyringResponse:
+    async def handle_keyring_query(self, question: str, payload: bytes) -> KeyringResponse:
         """Handle a Serf keyring query: list the keys, or apply one of `keys.CHANGES`."""
         async with self._changing:
             if self._keyring is None:

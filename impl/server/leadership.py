@@ -46,7 +46,7 @@ class Leadership:
         self._duties = tuple(duties)
         self._changed = asyncio.Event()
         driver.observers.leadership.append(self._changed.set)
-        self._task = asyncio.get_running_loop().create_task(self._supervise_duties())
+        self._task = asyncio.get_running_loop().create_task(self._run_tasks_while_leader())
 
     def close(self) -> None:
         self._task.cancel()
@@ -88,7 +88,7 @@ class Leadership:
 
     # --- Gaining and losing leadership
 
-    async def _supervise_duties(self) -> None:
+    async def _run_tasks_while_leader(self) -> None:
         while True:
             await self._wait_for_leadership_change(leads=True)
             try:
@@ -97,7 +97,7 @@ class Leadership:
                 await self.clock.sleep(RETRY_NS)
                 continue
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(self._run_duty(duty)) for duty in self._duties]
+                tasks = [group.create_task(self._run_leader_task_with_retries(duty)) for duty in self._duties]
                 await self._wait_for_leadership_change(leads=False)
                 for task in tasks:
                     task.cancel()
@@ -113,7 +113,7 @@ class Leadership:
             self._changed.clear()
             await self._changed.wait()
 
-    async def _run_duty(self, duty: Duty) -> None:
+    async def _run_leader_task_with_retries(self, duty: Duty) -> None:
         while True:
             try:
                 await duty(self)
@@ -122,5 +122,7 @@ class Leadership:
                 log.debug("%s: %s", duty, error)
                 await self.clock.sleep(RETRY_NS)
             except Exception as error:
-                self._driver.fail(error)  # a leader with a dead duty is worse than a stopped server
+                self._driver.stop_with_error(
+                    error
+                )  # a leader with a dead duty is worse than a stopped server
                 return

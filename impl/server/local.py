@@ -32,7 +32,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.records import CheckSpec, make_definition_key
 from splitbrain.impl.requests import FailureCode, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import StatusHandler, run_probe
+from splitbrain.impl.server.probes import CheckStatusDebouncer, run_health_check
 from splitbrain.impl.state import StateError
 
 FILE = "services"
@@ -129,7 +129,7 @@ class LocalState:
                 self._uninstall_check(id_)
             for probe in wanted.values():
                 self._install_check(probe)
-            self._copy_service_into_checks(service)
+            self._copy_service_name_and_tags_to_checks(service)
         self._mark_changed()
 
     async def deregister(self, id_: str) -> bool:
@@ -190,13 +190,13 @@ class LocalState:
                 if self._probes.get(probe.id) != probe:
                     self._install_check(probe)
             for service in wanted.values():
-                self._copy_service_into_checks(service)
+                self._copy_service_name_and_tags_to_checks(service)
         self._mark_changed()
 
     def _find_check_ids(self, service: str) -> set[str]:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
 
-    def _copy_service_into_checks(self, service: Service) -> None:
+    def _copy_service_name_and_tags_to_checks(self, service: Service) -> None:
         """Copy a service's name and tags into its checks."""
         for id_ in self._find_check_ids(service.id):
             self.checks[id_] = msgspec.structs.replace(
@@ -208,7 +208,7 @@ class LocalState:
         probe = self._probes.get(id_)
         if probe is None or not probe.ttl_ns:
             return False
-        self._set_status(id_, status, output)
+        self._set_check_status(id_, status, output)
         self._start_check(probe)
         return True
 
@@ -295,11 +295,11 @@ class LocalState:
         task = self._tasks.pop(probe.id, None)
         if task is not None:
             task.cancel()
-        work = {"ttl": self._expire_after_ttl, "maintenance": None}.get(
+        work = {"ttl": self._mark_check_critical_after_ttl, "maintenance": None}.get(
             probe.type, self._run_check_periodically
         )
         if probe.script and not self._can_run_script(probe):  # scripts were enabled when it was registered
-            self._set_status(
+            self._set_check_status(
                 probe.id, catalog.CRITICAL, "scripts are not allowed any more (enable_script_checks)"
             )
             return
@@ -310,20 +310,22 @@ class LocalState:
         config = self._config
         return config.enable_script_checks or (config.enable_local_script_checks and probe in config.checks)
 
-    async def _expire_after_ttl(self, probe: CheckSpec) -> None:
+    async def _mark_check_critical_after_ttl(self, probe: CheckSpec) -> None:
         await self._ports.clock.sleep(probe.ttl_ns)
-        self._set_status(probe.id, catalog.CRITICAL, "TTL expired")
+        self._set_check_status(probe.id, catalog.CRITICAL, "TTL expired")
 
     async def _run_check_periodically(self, probe: CheckSpec) -> None:
-        handler = StatusHandler(probe)
+        handler = CheckStatusDebouncer(probe)
         await self._ports.clock.sleep(self._ports.random.randrange(min(probe.interval_ns, SECOND_NS)))
         while True:
-            found, output = await run_probe(probe, self._ports)
+            found, output = await run_health_check(probe, self._ports)
             status = handler.record_result(found)
-            self._set_status(probe.id, self.checks[probe.id].status if status is None else status, output)
+            self._set_check_status(
+                probe.id, self.checks[probe.id].status if status is None else status, output
+            )
             await self._ports.clock.sleep(probe.interval_ns)
 
-    def _set_status(self, id_: str, status: str, output: str) -> None:
+    def _set_check_status(self, id_: str, status: str, output: str) -> None:
         old = self.checks[id_]
         self.checks[id_] = msgspec.structs.replace(old, status=status, output=output)
         if status != catalog.CRITICAL:
@@ -367,7 +369,7 @@ class LocalState:
             if probe.service_id in ("", *self.services):
                 self._install_check(probe)
 
-    async def keep_in_sync(self) -> None:
+    async def run_catalog_sync_loop(self) -> None:
         """Sync the local state to the catalog after each change and periodically, until cancelled."""
         refusals = 0
         while True:
@@ -463,9 +465,9 @@ class LocalState:
         if not self._config.acl.enabled and not (await self._send_request(changed)).result:
             log.info("synced %s to the catalog", _describe_registration(changed))
             return True
-        return await self._register_separately(changed) and self._config.acl.enabled
+        return await self._register_each_service_and_check(changed) and self._config.acl.enabled
 
-    async def _register_separately(self, changed: catalog.Register) -> bool:
+    async def _register_each_service_and_check(self, changed: catalog.Register) -> bool:
         """Register each service and check separately, and return whether the catalog accepted them all.
 
         Each may need its own token, and one invalid entry must not block the others.
@@ -501,7 +503,7 @@ class LocalState:
         for id_, one in self.services.items():
             if one.enable_tag_override and id_ in services and one.tags != services[id_].tags:
                 self.services[id_] = msgspec.structs.replace(one, tags=services[id_].tags)
-                self._copy_service_into_checks(self.services[id_])
+                self._copy_service_name_and_tags_to_checks(self.services[id_])
 
     def close(self) -> None:
         for task in self._tasks.values():

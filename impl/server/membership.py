@@ -4,7 +4,7 @@ When gossip announces a server, the leader asks it for its identity at the adver
 not add a server that is unreachable, has another id, or belongs to another cluster; both sides log that
 conflict. `reconciling` chooses the changes. Each change is committed before the next (Raft thesis 4.1).
 
-`bootstrap` decides the initial configuration. (Consul: leader.go, reconcile; autopilot.go)
+`bootstrap_cluster` decides the initial configuration. (Consul: leader.go, reconcile; autopilot.go)
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import (
     ClusterView,
     NonVoterHealth,
-    StabilityTracker,
+    NonVoterStabilityTracker,
     choose_configuration_change,
 )
 from splitbrain.impl.server.routing import Router
@@ -101,7 +101,7 @@ class Membership:
         self._forgotten: set[str] = set()
         """The ids of the servers that gossip has dropped: reaped long after a failure, or pruned by an
         operator."""
-        self._stability = StabilityTracker(0, 0)
+        self._stability = NonVoterStabilityTracker(0, 0)
         self._refused: dict[str, RefusalReason] = {}
         """Why each server was not added, by id. The leader keeps retrying, and logs only a change of
         reason."""
@@ -122,7 +122,7 @@ class Membership:
         found = [self._parse_server_info(member) for member in self._members() if member.status == status]
         return [server for server in found if server is not None]
 
-    async def _wait_for_change(self, timeout_ns: int) -> None:
+    async def _wait_for_membership_change(self, timeout_ns: int) -> None:
         """Wait until the gossip pool or the Raft configuration changes, for at most `timeout_ns`."""
         clock = self._ports.clock
         timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._changed.set)
@@ -134,7 +134,7 @@ class Membership:
 
     # --- Bootstrapping
 
-    async def bootstrap(self) -> None:
+    async def bootstrap_cluster(self) -> None:
         """Bootstrap a cluster once `bootstrap_expect` servers are alive. Returns early if one exists."""
         expect, own_id = self._config.bootstrap_expect, self._config.node_id
         waited = 0
@@ -145,32 +145,32 @@ class Membership:
                 (one for one in self._list_servers_with_status("alive") if one.expect), key=_get_server_id
             )
             if len(servers) < expect:
-                await self._wait_for_change(RECONCILE_INTERVAL_NS)
+                await self._wait_for_membership_change(RECONCILE_INTERVAL_NS)
                 continue
             ids = [server.id for server in servers]
             if own_id not in ids:  # this server is leaving
                 return
             if any(server.expect != expect for server in servers):
                 log.error("not bootstrapping: not all servers have bootstrap_expect %d", expect)
-                await self._wait_for_change(RECONCILE_INTERVAL_NS)
+                await self._wait_for_membership_change(RECONCILE_INTERVAL_NS)
                 continue
             if waited < ids.index(own_id):
                 waited += 1
                 await self._ports.clock.sleep(TURN_NS)
                 continue
             waited = 0
-            if await self._bootstrapper.propose(servers, expect, self._router, self._ports):
+            if await self._bootstrapper.try_to_form_cluster(servers, expect, self._router, self._ports):
                 break
         if expect and not self._bootstrapper.has_cluster:
             log.info("there is a cluster already: waiting to be added")
 
     # --- Reconciling, on the leader
 
-    async def reconcile(self, leader: Leader) -> None:
+    async def reconcile_raft_with_gossip(self, leader: Leader) -> None:
         """Keep the Raft configuration in line with the gossip pool, one change at a time. This is a leader
         duty."""
         core = self._driver.core
-        self._stability = StabilityTracker(
+        self._stability = NonVoterStabilityTracker(
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
         )
         forced = core.is_configuration_from_recovery
@@ -189,7 +189,7 @@ class Membership:
             change = await self._choose_configuration_change(leader)
             if change is not None:
                 try:
-                    self._driver.change_configuration(change)
+                    self._driver.propose_configuration_change(change)
                     log.info("changing the configuration: %s", change)
                 except ProposalRefused as error:
                     log.debug("%s: %s", change, error)
@@ -202,7 +202,7 @@ class Membership:
                 pause_ns = RECHECK_INTERVAL_NS
             else:
                 pause_ns = RECONCILE_INTERVAL_NS
-            await self._wait_for_change(pause_ns)
+            await self._wait_for_membership_change(pause_ns)
 
     async def _choose_configuration_change(self, leader: Leader) -> ConfigurationChange | None:
         row = get_cluster(leader.store)
@@ -242,7 +242,7 @@ class Membership:
             gone=frozenset(
                 {server.id for server in self._list_servers_with_status("left")} | self._forgotten
             ),
-            steady=self._stability.find_promotable(
+            steady=self._stability.record_health_and_find_promotable(
                 self._assess_non_voter_health(here, now_ns), autopilot, now_ns
             ),
         )
@@ -258,9 +258,9 @@ class Membership:
                 )
         except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
-            return self._refuse_server(server, "unreachable", why)
+            return self._log_server_refusal(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
-            return self._refuse_server(
+            return self._log_server_refusal(
                 server, "mistaken", f"{server.address_text} is {identity.id} of {identity.datacenter}"
             )
         core = self._driver.core
@@ -272,11 +272,11 @@ class Membership:
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
             why = f"it belongs to another cluster ({identity.cluster}): empty its data directory to add it"
-            return self._refuse_server(server, "foreign", why)
+            return self._log_server_refusal(server, "foreign", why)
         self._refused.pop(server.id, None)
         return True
 
-    def _refuse_server(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
+    def _log_server_refusal(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
         """Log why a server is not added to Raft, unless its last refusal had the same reason. Always returns
         False."""
         if self._refused.get(server.id) != obstacle:
@@ -313,20 +313,20 @@ class Membership:
         if core.role is Role.LEADER:
             log.warning("no server took over leadership: there is no leader until the next election")
 
-    async def await_removal(self) -> None:
+    async def wait_until_removed_from_raft(self) -> None:
         """Wait until this server is removed from the Raft configuration, for at most `REMOVAL_TIMEOUT_NS`."""
         if len(self._driver.core.configuration.voters) < 2:
             return
         try:
             async with asyncio.timeout(REMOVAL_TIMEOUT_NS / 1e9):
-                while not await self._is_removed():
+                while not await self._is_removed_from_raft():
                     await self._ports.clock.sleep(REMOVAL_POLL_NS)
         except TimeoutError:
             log.warning(
                 "not removed from the Raft configuration in time: the quorum still includes this server"
             )
 
-    async def _is_removed(self) -> bool:
+    async def _is_removed_from_raft(self) -> bool:
         """Return whether this server has been removed from Raft, by asking the other live servers for their
         configurations.
 

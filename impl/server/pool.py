@@ -66,7 +66,7 @@ class Pool:
         self._listener: Listener | None = None
         self._timer: Timer | None = None
         self._timer_ns = 0
-        self._exchanges: dict[_StreamExchange, None] = {}
+        self._exchanges: dict[_GossipStreamProtocol, None] = {}
         self._joining: dict[Address, list[asyncio.Future[str]]] = {}
         self._asking: dict[int, asyncio.Future[QueryResult]] = {}
         self._answering: set[asyncio.Task[None]] = set()
@@ -78,12 +78,12 @@ class Pool:
 
         Raises OSError if the port is taken, and BrokenConfig if the keyring is invalid.
         """
-        if await self.keys.load():
+        if await self.keys.load_or_create_keyring():
             config = self.gossip.config
             size = config.packet_bytes_max - OVERHEAD_BYTES
             self.gossip.config = replace(config, packet_bytes_max=size)
         network = self._ports.network
-        self._listener = await network.listen(lambda: _StreamExchange(self, None), self._bind)
+        self._listener = await network.listen(lambda: _GossipStreamProtocol(self, None), self._bind)
         bound = (self._bind[0], self._listener.address[1])
         self._datagrams = await network.open_datagram_endpoint(lambda: _DatagramProtocol(self), bound)
         self.process_effects()
@@ -227,7 +227,7 @@ class Pool:
             self.log.debug("sending to %s:%d: %s", *effect.to, error)
 
     async def _answer_keyring_query(self, query: Query) -> None:
-        report = await self.keys.handle_query(query.name, query.payload)
+        report = await self.keys.handle_keyring_query(query.name, query.payload)
         self.gossip.respond_to_query(query, keys.encode_report(report), self.now_ns())
         self.process_effects()
 
@@ -239,11 +239,11 @@ class Pool:
                 future.set_result(effect.error)
 
     def _open_stream(self, effect: OpenStream) -> None:
-        exchange = _StreamExchange(self, effect)
+        exchange = _GossipStreamProtocol(self, effect)
         self._exchanges[exchange] = None
-        exchange.task = asyncio.get_running_loop().create_task(self._run_outgoing_exchange(exchange, effect))
+        exchange.task = asyncio.get_running_loop().create_task(self._run_outgoing_stream(exchange, effect))
 
-    async def _run_outgoing_exchange(self, exchange: _StreamExchange, effect: OpenStream) -> None:
+    async def _run_outgoing_stream(self, exchange: _GossipStreamProtocol, effect: OpenStream) -> None:
         try:
             async with asyncio.timeout(effect.timeout_ns / 1e9):
                 await self._ports.network.connect(lambda: exchange, effect.to)
@@ -258,7 +258,7 @@ class Pool:
             self.gossip.on_stream_failed(effect.token, error, self.now_ns())
             self.process_effects()
 
-    def track_exchange(self, exchange: _StreamExchange) -> None:
+    def track_incoming_stream(self, exchange: _GossipStreamProtocol) -> None:
         """Track an incoming TCP connection. If too many are open, close the oldest connection from the
         address that has the most.
 
@@ -273,7 +273,7 @@ class Pool:
             self.log.warning("closed a stream of %s:%d: %d are open already", *oldest.source, EXCHANGES_MAX)
             oldest.abort()
 
-    def untrack_exchange(self, exchange: _StreamExchange) -> None:
+    def untrack_stream(self, exchange: _GossipStreamProtocol) -> None:
         self._exchanges.pop(exchange, None)
 
 
@@ -296,7 +296,7 @@ class _DatagramProtocol(asyncio.DatagramProtocol):
         self._pool.log.debug("datagrams: %s", exc)
 
 
-class _StreamExchange(asyncio.Protocol):
+class _GossipStreamProtocol(asyncio.Protocol):
     """One request and its response over TCP: outgoing if `effect` is given, incoming otherwise."""
 
     def __init__(self, pool: Pool, effect: OpenStream | None) -> None:
@@ -318,7 +318,7 @@ class _StreamExchange(asyncio.Protocol):
         if self._effect is not None:
             self._transport.write(self._pool.keys.encrypt_stream(self._effect.request))
             return
-        self._pool.track_exchange(self)
+        self._pool.track_incoming_stream(self)
         deadline_ns = self._pool.now_ns() + self._pool.gossip.config.stream_timeout_ns
         self._deadline = self._pool._ports.clock.call_at(deadline_ns, self.abort)
 
@@ -355,7 +355,7 @@ class _StreamExchange(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.finish_with_error(str(exc) if exc else "closed without an answer")
-        self._pool.untrack_exchange(self)
+        self._pool.untrack_stream(self)
         if self._deadline is not None:
             self._deadline.cancel()
 
@@ -363,7 +363,7 @@ class _StreamExchange(asyncio.Protocol):
         self.finish_with_error("aborted")
         if self._transport is not None:
             self._transport.abort()
-        self._pool.untrack_exchange(self)
+        self._pool.untrack_stream(self)
 
     def finish_with_error(self, why: str) -> None:
         """Complete the exchange with the error `why`, unless it has already finished."""

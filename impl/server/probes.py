@@ -45,10 +45,10 @@ CheckResult = tuple[str, str]
 """The status and the output of one run of a check."""
 
 
-async def run_probe(probe: CheckSpec, ports: Ports) -> CheckResult:
+async def run_health_check(probe: CheckSpec, ports: Ports) -> CheckResult:
     """Run a check once, and return its status and output. A timeout or an error is critical."""
     timeout_ns = probe.timeout_ns or TIMEOUT_NS
-    asking = {"http": _run_http_check, "tcp": _run_tcp_check, "script": _run_script}[probe.type]
+    asking = {"http": _run_http_check, "tcp": _run_tcp_check, "script": _run_script_check}[probe.type]
     try:
         async with asyncio.timeout(timeout_ns / 1e9):
             return await asking(probe, ports)
@@ -183,7 +183,7 @@ async def _resolve_address(host: str, port: int) -> Address:
     return host, port
 
 
-async def _run_script(probe: CheckSpec, ports: Ports) -> CheckResult:
+async def _run_script_check(probe: CheckSpec, ports: Ports) -> CheckResult:
     code, output = await run_program(probe.script)
     return {0: PASSING, 1: WARNING}.get(code, CRITICAL), output
 
@@ -247,7 +247,7 @@ class _OutputCollector(asyncio.SubprocessProtocol):
             self.over.set_result(None)
 
 
-class StatusHandler:
+class CheckStatusDebouncer:
     """A filter that keeps a health check from flapping: its status changes only after enough consecutive
     results (Consul: StatusHandler)."""
 

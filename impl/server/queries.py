@@ -24,7 +24,7 @@ Result = TypeVar("Result")
 Result_co = TypeVar("Result_co", covariant=True)
 
 
-class EvaluableQuery(Protocol[Result_co]):
+class ExecutableQuery(Protocol[Result_co]):
     """A query that can be evaluated against the store, with or without an ACL filter."""
 
     def execute(self, store: Store) -> tuple[int, Result_co]: ...
@@ -52,17 +52,19 @@ class QueryExecutor:
         self._driver = driver
         self._ports = ports
 
-    async def execute(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
+    async def execute(self, query: ExecutableQuery[Result], options: Options) -> Reply[Result]:
         """Evaluate a query, blocking if `options.min_index` is set.
 
         Raises NotLeader on a follower, unless the consistency mode is stale.
         """
         if options.min_index > 0:
-            return await self._execute_when_changed(query, options)
-        await self._verify_consistency(options)
+            return await self._execute_blocking_query(query, options)
+        await self._verify_leadership_for_read(options)
         return self._make_reply(*query.execute(self._driver.machine.store))
 
-    async def _execute_when_changed(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
+    async def _execute_blocking_query(
+        self, query: ExecutableQuery[Result], options: Options
+    ) -> Reply[Result]:
         store = self._driver.machine.store
         longest_ns = wait_ns(options)
         longest_ns += self._ports.random.randrange(longest_ns // JITTER_FRACTION + 1)
@@ -73,7 +75,7 @@ class QueryExecutor:
         try:
             while True:
                 changed.clear()
-                await self._verify_consistency(options)
+                await self._verify_leadership_for_read(options)
                 # There is no `await` from here until the watches are set, so no change is missed.
                 (index, result), seen = store.run_query_tracking_reads(query.execute)
                 if index > options.min_index or self._ports.clock.monotonic_ns() >= end_ns:
@@ -87,7 +89,7 @@ class QueryExecutor:
         finally:
             timer.cancel()
 
-    async def _verify_consistency(self, options: Options) -> None:
+    async def _verify_leadership_for_read(self, options: Options) -> None:
         """Verify leadership as far as the consistency mode requires (Consul: rpc.go, consistentRead)."""
         match options.consistency:
             case "stale":

@@ -56,9 +56,9 @@ class RateLimits:
     def __init__(self, config: RateLimitConfig, clock: Clock) -> None:
         self.counters = {"consul.client.rpc.exceeded": 0, "consul.rpc.rate_limit.exceeded": 0}
         self._clock = clock
-        self.configure(config)
+        self.apply_config(config)
 
-    def configure(self, config: RateLimitConfig) -> None:
+    def apply_config(self, config: RateLimitConfig) -> None:
         """Apply new limits, starting with full buckets."""
         self._config = config
         self._own = TokenBucket(config.rpc_rate, config.rpc_max_burst, self._clock)
@@ -67,7 +67,7 @@ class RateLimits:
             for rate in (config.read_rate, config.write_rate)
         )
 
-    def admit_outgoing(self, request: Request[Any]) -> None:
+    def enforce_outgoing_limit(self, request: Request[Any]) -> None:
         """Count a request that this agent makes against its rate limit. Raises RequestFailed if the limit is
         exceeded."""
         if (
@@ -79,7 +79,7 @@ class RateLimits:
         self.counters["consul.client.rpc.exceeded"] += 1
         raise RequestFailed(TOO_MANY_CALLS, FailureCode.RETRY_ELSEWHERE)
 
-    def admit_incoming(self, request: Request[Any], role: Role) -> None:
+    def enforce_incoming_limit(self, request: Request[Any], role: Role) -> None:
         """Count a request that this server receives against its read or write rate limit. Raises
         RequestFailed if the limit is exceeded and enforced."""
         mode = self._config.mode

@@ -88,7 +88,7 @@ class NonVoterHealth:
     """The time since the last Raft contact."""
 
 
-class StabilityTracker:
+class NonVoterStabilityTracker:
     """A tracker of how long each non-voter has been healthy during one leader's term."""
 
     def __init__(self, begun_ns: int, heartbeats_ns: int) -> None:
@@ -98,7 +98,7 @@ class StabilityTracker:
         self._heartbeats_ns = heartbeats_ns
         self._healthy_since_ns: dict[str, int] = {}
 
-    def find_promotable(
+    def record_health_and_find_promotable(
         self, newcomers: Iterable[NonVoterHealth], autopilot: Autopilot, now_ns: int
     ) -> frozenset[str]:
         """Record the non-voters' health, and return the ids of those that are ready for promotion."""

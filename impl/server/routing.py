@@ -98,7 +98,7 @@ class _RetryableError(Exception):
         self.failure = RequestFailed(text, code)
 
 
-class _NoResponse(_RetryableError):
+class _NoResponseError(_RetryableError):
     """A retryable failure in which the server did not respond. Another server can be tried at once."""
 
 
@@ -149,7 +149,9 @@ class Router:
         """Update the addresses of live and failed servers from gossip, and abandon calls to the failed
         ones."""
         for address in sorted(failed - alive):
-            self._clients.abandon(address, 0, f"{address[0]}:{address[1]} has failed and not answered")
+            self._clients.abandon_connection(
+                address, 0, f"{address[0]}:{address[1]} has failed and not answered"
+            )
         if alive != self._alive:
             self._alive = alive
             self._wake_waiting_retries()
@@ -161,7 +163,7 @@ class Router:
         """Route a request and return its reply. Raises RequestFailed with Consul's error text."""
         self.requests += 1
         if self.guard is not None and self._config.server:
-            options = self.guard.route_to_primary(request, options)
+            options = self.guard.route_to_primary_datacenter(request, options)
         reply = await self._request_with_retries(request, options)
         max_stale_ns = options.max_stale_ns
         if max_stale_ns and reply.last_contact_ms * 1_000_000 > max_stale_ns:
@@ -176,7 +178,7 @@ class Router:
         if not forwarded:
             return await self.request(request, options)
         try:
-            return await self._handle_on_server(request, options, forwarded=True)
+            return await self._handle_request_as_server(request, options, forwarded=True)
         except _RetryableError as error:
             raise error.failure from None
 
@@ -206,10 +208,10 @@ class Router:
                 if self._driver is None:
                     if self._config.server:
                         raise _RetryableError(NO_LEADER)  # this server is still starting
-                    return await self._call_first_server(self._servers, request, left)
+                    return await self._call_preferred_server(self._servers, request, left)
                 if self._is_for_other_datacenter(options):
                     return await self._forward_to_datacenter(request, left)
-                return await self._handle_on_server(request, left, forwarded=False)
+                return await self._handle_request_as_server(request, left, forwarded=False)
             except _RetryableError as error:
                 pause_ns = self._ports.random.randrange(hold_ns // RETRY_FRACTION + 1)
                 # A server that reports "no leader" has held the request itself, and would do so again. The
@@ -284,7 +286,7 @@ class Router:
         peers = tuple(server.id for server in self.core.configuration.servers)
         return Identity(self._config.node_id, self._config.datacenter, name, peers, self.core.era)
 
-    async def _handle_on_server(
+    async def _handle_request_as_server(
         self, request: Request[Result], options: Options, forwarded: bool
     ) -> Reply[Result]:
         assert self._driver is not None
@@ -297,11 +299,11 @@ class Router:
                 if core.leader == core.id or (stale and self._driver.leader_contact_age_ns() is not None):
                     if guard is None:
                         return await self._queries.execute(request, options)
-                    seen = await guard.filter_query(request, options, store)
+                    seen = await guard.wrap_query_with_acl_filter(request, options, store)
                     reply = await self._queries.execute(seen, options)
                     if options.min_index:  # the cached token may have expired while the query blocked
-                        later = await guard.filter_query(request, options, store)
-                        if later.authority is not seen.authority:
+                        later = await guard.wrap_query_with_acl_filter(request, options, store)
+                        if later.authorizer is not seen.authorizer:
                             seen = later
                             at_once = msgspec.structs.replace(options, min_index=0)
                             reply = await self._queries.execute(seen, at_once)
@@ -310,8 +312,10 @@ class Router:
             elif isinstance(request, Command):
                 if core.leader == core.id:
                     if guard is None:
-                        return Reply(await self._propose(request))
-                    return await guard.propose(request, options, store, self._propose)
+                        return Reply(await self._validate_and_propose_command(request))
+                    return await guard.authorize_and_propose(
+                        request, options, store, self._validate_and_propose_command
+                    )
             elif isinstance(request, ServerRequest) or core.leader == core.id:
                 if guard is not None:
                     await guard.authorize(request, options, store)
@@ -324,7 +328,7 @@ class Router:
             raise _RetryableError(NO_LEADER)
         return await self._forward_to_leader(request, options, core.leader, core.term)
 
-    async def _propose(self, command: Command[Result]) -> Result:
+    async def _validate_and_propose_command(self, command: Command[Result]) -> Result:
         assert self._driver is not None
         if problem := command.validation_error():
             raise RequestFailed(problem)
@@ -343,7 +347,7 @@ class Router:
         if leader in self.incompatible:
             raise RequestFailed(f"the leader cannot be asked: {self.incompatible[leader]}")
         if self._forwarding_to != (leader, term, address):
-            self._abandon_leader_calls()
+            self._abandon_calls_to_old_leader()
             self._forwarding_to = (leader, term, address)
         return await self._attempt_rpc(address, request, options, forwarded=True, term=term)
 
@@ -351,16 +355,16 @@ class Router:
         assert self._driver is not None
         core = self._driver.core
         if self._forwarding_to is not None and self._forwarding_to[:2] != (core.leader, core.term):
-            self._abandon_leader_calls()
+            self._abandon_calls_to_old_leader()
         self._wake_waiting_retries()
 
-    def _abandon_leader_calls(self) -> None:
+    def _abandon_calls_to_old_leader(self) -> None:
         """Abandon the calls to the previous leader, which was deposed or has a new address."""
         if self._forwarding_to is not None:
             _, term, address = self._forwarding_to
             self._forwarding_to = None
             why = f"{address[0]}:{address[1]} lost leadership and has not answered"
-            self._clients.abandon(address, term, why)
+            self._clients.abandon_connection(address, term, why)
 
     # --- Forwarding to another datacenter
 
@@ -377,8 +381,8 @@ class Router:
             if server not in servers:
                 continue
             try:
-                return await self._call_and_demote_on_failure(server, servers, request, crossing)
-            except _NoResponse as error:
+                return await self._call_server_and_record_failure(server, servers, request, crossing)
+            except _NoResponseError as error:
                 why = str(error)
             except _RetryableError as error:
                 if error.failure.code is FailureCode.BUSY:
@@ -394,17 +398,17 @@ class Router:
             await self._ports.clock.sleep(BALANCE_NS + self._ports.random.randrange(BALANCE_NS // 2))
             self._servers.shuffle()
             if self.wan is not None:
-                self.wan.shuffle()
+                self.wan.shuffle_server_lists()
 
-    async def _call_first_server(
+    async def _call_preferred_server(
         self, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
         server = servers.first()
         if server is None:
             raise RequestFailed(NO_SERVERS)
-        return await self._call_and_demote_on_failure(server, servers, request, options)
+        return await self._call_server_and_record_failure(server, servers, request, options)
 
-    async def _call_and_demote_on_failure(
+    async def _call_server_and_record_failure(
         self, server: ServerInfo, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
         try:
@@ -425,12 +429,12 @@ class Router:
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)
         except ServerUnreachable as error:
-            raise _NoResponse(f"rpc error getting client: failed to get conn: {error}") from error
+            raise _NoResponseError(f"rpc error getting client: failed to get conn: {error}") from error
         except ConnectionLost as error:
             text = f"rpc error making call: {error}"
             if has_effect(request):
                 raise RequestFailed(text, FailureCode.UNKNOWN) from error
-            raise _NoResponse(text) from error
+            raise _NoResponseError(text) from error
         except RequestFailed as error:
             text = f"rpc error making call: {error}"
             limited = FailureCode.RETRY_LATER if forwarded else FailureCode.RETRY_ELSEWHERE

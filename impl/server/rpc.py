@@ -149,7 +149,7 @@ class RpcServer:
         try:
             call = _decode_call(frame)
         except DECODE_ERRORS as error:
-            self._frames.reject(f"not a call: {error}")
+            self._frames.log_and_abort(f"not a call: {error}")
             return
         if isinstance(call, Cancel):
             task = self._tasks.get(call.id)
@@ -157,7 +157,7 @@ class RpcServer:
                 task.cancel()
             return
         if call.id in self._tasks:
-            self._frames.reject(f"two calls with the id {call.id}")
+            self._frames.log_and_abort(f"two calls with the id {call.id}")
             return
         if len(self._tasks) >= CALLS_IN_PROGRESS_MAX:
             # Keep the connection open: it carries other calls, and some of them are writes.
@@ -219,7 +219,7 @@ class _ResponseQueue:
         """The call id and the unsent rest of each long response."""
         self._unsent_bytes = 0
         """The total size of the data in `_long`."""
-        frames.writable = self._send_parts
+        frames.writable = self._send_response_parts
 
     @property
     def unread_bytes(self) -> int:
@@ -231,13 +231,13 @@ class _ResponseQueue:
         else:
             self._long.append((call_id, memoryview(answer)))
             self._unsent_bytes += len(answer)
-            self._send_parts()
+            self._send_response_parts()
         if self.unread_bytes > UNREAD_BYTES_MAX:
-            self._frames.reject(f"it leaves {self.unread_bytes} bytes of answers unread")
+            self._frames.log_and_abort(f"it leaves {self.unread_bytes} bytes of answers unread")
             self._long.clear()
             self._unsent_bytes = 0
 
-    def _send_parts(self) -> None:
+    def _send_response_parts(self) -> None:
         while self._long and self._frames.is_writable:
             call_id, left = self._long.popleft()
             part, left = left[:PART_BYTES], left[PART_BYTES:]
@@ -278,13 +278,13 @@ class RpcClientPool:
             client = self._clients[address, term] = _RpcClient(self._ports, address, self._result_cache)
         return await client.call(request, options, forwarded, timeout_ns)
 
-    def abandon(self, address: Address, term: int, why: str) -> None:
+    def abandon_connection(self, address: Address, term: int, why: str) -> None:
         """Stop using the connection that was opened to `address` for `term`. Its pending reads fail at once.
         Its pending writes fail if they get no response within `WRITE_GRACE_NS`."""
         client = self._clients.pop((address, term), None)
         if client is None:
             return
-        client.abandon(why)
+        client.stop_sending_and_fail_reads(why)
         clock = self._ports.clock
         end_ns = clock.monotonic_ns() + WRITE_GRACE_NS
         self._abandoned[client] = clock.call_at(end_ns, lambda: self._close_abandoned_client(client))
@@ -352,7 +352,7 @@ class _RpcClient:
         if self._opening is None:
             loop = asyncio.get_running_loop()
             self._opening = loop.create_future()
-            self._opening.add_done_callback(_retrieve_exception)
+            self._opening.add_done_callback(_mark_exception_retrieved)
             self._connecting = loop.create_task(self._connect(self._opening))
         return await asyncio.shield(self._opening)
 
@@ -390,7 +390,7 @@ class _RpcClient:
             self._complete_call(message)
         except DECODE_ERRORS as error:
             assert self._frames is not None
-            self._frames.reject(f"not an answer: {error}")
+            self._frames.log_and_abort(f"not an answer: {error}")
 
     def _complete_call(self, message: Answer | Failure | ResponsePart) -> None:
         request, future = self._waiting.get(message.id, (None, None))
@@ -432,7 +432,7 @@ class _RpcClient:
             if which(request) and not future.done():
                 future.set_exception(ConnectionLost(why))
 
-    def abandon(self, why: str) -> None:
+    def stop_sending_and_fail_reads(self, why: str) -> None:
         """Stop sending on this connection, and fail the pending reads. Pending writes keep waiting for their
         responses, because they cannot be retried."""
         self._end = why
@@ -452,7 +452,7 @@ class _RpcClient:
         self._on_connection_lost()
 
 
-def _retrieve_exception(opening: asyncio.Future[FramedConnection]) -> None:
+def _mark_exception_retrieved(opening: asyncio.Future[FramedConnection]) -> None:
     """Retrieve the future's exception, so that asyncio does not log it if all waiters have been cancelled."""
     if not opening.cancelled():
         opening.exception()

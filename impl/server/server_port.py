@@ -93,14 +93,14 @@ class ServerPort:
         """Attach the Raft or RPC handler to a connection, according to its protocol byte `kind`."""
         is_server = self._has_server_rights(connection)
         if kind == RAFT and not is_server:
-            connection.reject("its certificate is not that of a server of this datacenter")
+            connection.log_and_abort("its certificate is not that of a server of this datacenter")
         elif kind == RAFT:
             connection.received = lambda frame: self._on_raft_frame(connection, frame)
         elif kind == RPC:
             decode = _decode_servers_request if is_server else _decode_request
             RpcServer(connection, decode, self._answer)
         else:
-            connection.reject(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
+            connection.log_and_abort(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
 
     def _has_server_rights(self, connection: _Connection) -> bool:
         """Return whether the peer may use Raft and the bootstrap. A client agent's certificate is not
@@ -114,18 +114,20 @@ class ServerPort:
         self.connections.pop(connection, None)
 
     def has_buffer_space(self) -> bool:
-        return sum(connection.unfinished_bytes for connection in self.connections) <= UNFINISHED_BYTES_MAX
+        return sum(connection.partial_frame_bytes for connection in self.connections) <= UNFINISHED_BYTES_MAX
 
     def _on_raft_frame(self, connection: _Connection, frame: bytes) -> None:
         try:
             message = decode_message(frame)
         except DECODE_ERRORS as error:
-            connection.reject(f"not a Raft message: {error}")
+            connection.log_and_abort(f"not a Raft message: {error}")
             return
         term_max = self._driver.core.term + TERM_STEP_MAX
-        if message.term > term_max and not _is_after_recovery(message.term, self._driver.core.term):
+        if message.term > term_max and not _can_recovery_explain_term_jump(
+            message.term, self._driver.core.term
+        ):
             if self._driver.core.configuration.get(message.source) is None:
-                connection.reject(f"its term is {message.term}, and ours {self._driver.core.term}")
+                connection.log_and_abort(f"its term is {message.term}, and ours {self._driver.core.term}")
                 return
             # Advance by one bounded step, so that a member whose term is far ahead can eventually rejoin.
             log.warning(
@@ -138,7 +140,7 @@ class ServerPort:
         self._driver.receive(message)
 
 
-def _is_after_recovery(term: int, own_term: int) -> bool:
+def _can_recovery_explain_term_jump(term: int, own_term: int) -> bool:
     """Return whether `peers.json` recoveries can explain why `term` is so far ahead of `own_term`."""
     far = count_recoveries(term) - count_recoveries(own_term)
     return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
@@ -160,10 +162,10 @@ class _Connection(FramedConnection):
         super().connection_made(transport)
         self._deadline = self._port.track_connection(self)
         address = self.peer.rpartition(":")[0]
-        if self._port.connection_limit.admit(address):
+        if self._port.connection_limit.try_acquire(address):
             self._counted_address = address
         else:
-            self.reject("its address has too many connections")
+            self.log_and_abort("its address has too many connections")
 
     def on_protocol_byte(self, kind: int) -> None:
         if self._deadline is not None:
@@ -176,19 +178,23 @@ class _Connection(FramedConnection):
                 self._begin_tls()
                 data = data[1:]
             elif self._port.tls().is_rpc_tls_required:
-                self.reject("it does not speak TLS, as verify_incoming demands")
+                self.log_and_abort("it does not speak TLS, as verify_incoming demands")
         if self.session is not None and self._transport is not None:
             data = self._decrypt(self.session, data)
         if not data or self._transport is None:
             return
         super().data_received(data)
-        if self.unfinished_bytes > BUFFER_CHECK_BYTES and not self._port.has_buffer_space():
-            self.reject(f"{self.unfinished_bytes} bytes of an incomplete frame exceed the buffer limit")
+        if self.partial_frame_bytes > BUFFER_CHECK_BYTES and not self._port.has_buffer_space():
+            self.log_and_abort(
+                f"{self.partial_frame_bytes} bytes of an incomplete frame exceed the buffer limit"
+            )
 
     def _begin_tls(self) -> None:
         context = self._port.tls().rpc_in
         if context is None:
-            self.reject("it speaks TLS, and this agent has no certificate (tls.internal_rpc.cert_file)")
+            self.log_and_abort(
+                "it speaks TLS, and this agent has no certificate (tls.internal_rpc.cert_file)"
+            )
         elif self._transport is not None:
             self.session = Session(context, server_side=True)
             self._transport = TlsTransport(self._transport, self.session)

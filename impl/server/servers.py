@@ -29,7 +29,7 @@ _BUILD_OF_RPC_1 = "1.0.0"
 """Identifies the agents of release ba1630d, which have no `flavor` tag. Consul's builds include a commit."""
 
 
-def make_common_tags(config: AgentConfig) -> dict[str, str]:
+def build_common_gossip_tags(config: AgentConfig) -> dict[str, str]:
     """Return the tags that this agent advertises in every pool."""
     tags = {
         "role": "consul" if config.server else "node",
@@ -50,7 +50,7 @@ def make_common_tags(config: AgentConfig) -> dict[str, str]:
 
 def build_lan_tags(config: AgentConfig) -> dict[str, str]:
     """Return this agent's tags for the LAN pool. A server adds its WAN port."""
-    tags = make_common_tags(config)
+    tags = build_common_gossip_tags(config)
     if config.server and config.serf_wan_port is not None:
         tags["wan_join_port"] = str(config.serf_wan_port)
     return tags
@@ -70,7 +70,7 @@ def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:
     return ""
 
 
-def find_rejection_reasons(
+def find_reasons_to_reject_members(
     candidates: Mapping[str, Mapping[str, str]], members: Iterable[Member], datacenter: str
 ) -> Mapping[str, str]:
     """Return the candidates that may not join a LAN pool with `members`, as a map from name to reason.

@@ -24,7 +24,12 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured_addresses
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.servers import FLAVOR, ServerList, describe_incompatibility, make_common_tags
+from splitbrain.impl.server.servers import (
+    FLAVOR,
+    ServerList,
+    build_common_gossip_tags,
+    describe_incompatibility,
+)
 
 SECOND_NS = 1_000_000_000
 FLOOD_INTERVAL_NS = 60 * SECOND_NS
@@ -64,7 +69,7 @@ class WanPool:
             gossip(
                 f"{config.node_name}.{config.datacenter}",
                 (config.advertise_addr_wan or config.advertise_addr, port),
-                self._make_tags(),
+                self._build_gossip_tags(),
                 config.gossip_wan,
                 ports.random,
                 ports.clock.monotonic_ns(),
@@ -76,10 +81,10 @@ class WanPool:
             "wan",
             PoolKeys(config, ports, "wan"),
         )
-        self.pool.gossip.reject_members = self._find_rejection_reasons
+        self.pool.gossip.reject_members = self._find_reasons_to_reject_members
 
-    def _make_tags(self) -> dict[str, str]:
-        return {**make_common_tags(self._config), "pool": "wan", "cluster": self._cluster()}
+    def _build_gossip_tags(self) -> dict[str, str]:
+        return {**build_common_gossip_tags(self._config), "pool": "wan", "cluster": self._cluster()}
 
     def members(self) -> list[Member]:
         return self.pool.gossip.members()
@@ -98,7 +103,7 @@ class WanPool:
                 return datacenter
         return None
 
-    def shuffle(self) -> None:
+    def shuffle_server_lists(self) -> None:
         """Reorder the servers of every remote datacenter at random."""
         for servers in self._servers.values():
             servers.shuffle()
@@ -127,7 +132,9 @@ class WanPool:
             self._servers.setdefault(datacenter, ServerList(self._ports.random)).update(servers)
         self._changed()
 
-    def _find_rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    def _find_reasons_to_reject_members(
+        self, candidates: Mapping[str, Mapping[str, str]]
+    ) -> Mapping[str, str]:
         """Return the candidates that may not join the WAN pool, as a map from name to reason.
 
         `candidates` maps each name to its gossip tags.
@@ -169,9 +176,9 @@ class WanPool:
 
     # --- Local servers
 
-    def request_flood_join(self) -> None:
-        """Wake `run_flood_join`, the task that joins the LAN pool's servers to the WAN pool. Call this when
-        the LAN members or the cluster id may have changed."""
+    def wake_flood_join_loop(self) -> None:
+        """Wake `run_flood_join_loop`, the task that joins the LAN pool's servers to the WAN pool. Call this
+        when the LAN members or the cluster id may have changed."""
         self._flood_requested.set()
 
     async def join_configured_wan_addresses(self) -> None:
@@ -186,16 +193,16 @@ class WanPool:
             config.retry_max_wan,
         )
 
-    async def run_flood_join(self) -> None:
+    async def run_flood_join_loop(self) -> None:
         """Keep joining the LAN pool's servers to the WAN pool (Consul's flood join). Runs until cancelled."""
         pause_ns = FLOOD_RETRY_NS
         logged: set[tuple[Address, str]] = set()
         while True:
             before = self.pool.tags.get("cluster")
             if self._cluster() != before:
-                self.pool.set_tags(self._make_tags())
+                self.pool.set_tags(self._build_gossip_tags())
                 if not before:
-                    self._log_foreign_members()
+                    self._log_datacenter_name_conflicts()
             missing = self._find_missing_servers()
             errors = dict(zip(missing, await self.pool.join(missing), strict=True)) if missing else {}
             failed = {(address, error) for address, error in errors.items() if error}
@@ -205,9 +212,9 @@ class WanPool:
                 )
             logged = failed
             pause_ns = min(2 * pause_ns, FLOOD_INTERVAL_NS) if failed else FLOOD_RETRY_NS
-            await self._wait_for_flood_request(pause_ns if failed else FLOOD_INTERVAL_NS)
+            await self._wait_for_flood_join_wakeup(pause_ns if failed else FLOOD_INTERVAL_NS)
 
-    def _log_foreign_members(self) -> None:
+    def _log_datacenter_name_conflicts(self) -> None:
         """Log an error for each member that has this datacenter's name but another cluster's id.
 
         Such a member can have joined before this cluster had an id to compare.
@@ -237,7 +244,7 @@ class WanPool:
             and 0 < int(port) < 65536
         ]
 
-    async def _wait_for_flood_request(self, timeout_ns: int) -> None:
+    async def _wait_for_flood_join_wakeup(self, timeout_ns: int) -> None:
         clock = self._ports.clock
         timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._flood_requested.set)
         try:

@@ -17,7 +17,7 @@ from urllib.parse import quote, urlencode
 from splitbrain.impl.config import SECOND_NS
 from splitbrain.impl.features.catalog import PASSING
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.http.application import Application, RoutedAgent
+from splitbrain.impl.http.application import AgentWithRoutes, Application
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import RequestFailed
@@ -29,13 +29,13 @@ log = logging.getLogger("agent.watch")
 
 
 class WatchRunner:
-    def __init__(self, agent: RoutedAgent, ports: Ports) -> None:
+    def __init__(self, agent: AgentWithRoutes, ports: Ports) -> None:
         self._api = Application(agent)
         self._ports = ports
         self._default_token = ""
         self._running: list[tuple[Watch, asyncio.Task[None]]] = []
 
-    def configure(self, watches: Sequence[Watch], default_token: str = "") -> None:
+    def set_watches(self, watches: Sequence[Watch], default_token: str = "") -> None:
         """Start and stop watches so that exactly those in `watches` are running.
 
         An unchanged watch keeps running, so that a handler that reloads the agent is not killed by that
@@ -55,7 +55,7 @@ class WatchRunner:
     async def close(self) -> None:
         """Stop all watches, and kill their handlers."""
         tasks = [task for _, task in self._running]
-        self.configure(())
+        self.set_watches(())
         if tasks:
             await asyncio.wait(tasks)
 
@@ -118,7 +118,7 @@ class WatchRunner:
             timeout_ns=parse_duration(handler.timeout),
             tls_skip_verify=handler.tls_skip_verify,
         )
-        status, output = await probes.run_probe(request, self._ports)
+        status, output = await probes.run_health_check(request, self._ports)
         # A webhook's URL is often a secret, and its response may echo the watched values.
         return status == PASSING, output.partition(f"{handler.path}: ")[2].partition(" Output: ")[0]
 

@@ -74,7 +74,7 @@ def _define_ignored_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -
     return KeyDefinition(kind, why, flag, without=why, fulfilled=fulfilled)
 
 
-def _define_refused_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+def _define_key_unsafe_to_ignore(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
     """Define a Consul key that this agent does not support and that would be unsafe to ignore."""
     return KeyDefinition(kind, why, flag, without=why, protects=True, fulfilled=fulfilled)
 
@@ -182,10 +182,10 @@ KEYS: dict[str, KeyDefinition] = {
     "unix_sockets.user": _define_text_key("The numeric user id of a unix socket in `addresses.http`"),
     "unix_sockets.group": _define_text_key("The socket's numeric group id"),
     "unix_sockets.mode": _define_text_key("The socket's mode, such as 0660"),
-    "serf_lan_allowed_cidrs": _define_refused_key(
+    "serf_lan_allowed_cidrs": _define_key_unsafe_to_ignore(
         "gossip is accepted from every address; use a firewall", TEXTS, flag="serf-lan-allowed-cidrs"
     ),
-    "serf_wan_allowed_cidrs": _define_refused_key(
+    "serf_wan_allowed_cidrs": _define_key_unsafe_to_ignore(
         "gossip is accepted from every address; use a firewall", TEXTS, flag="serf-wan-allowed-cidrs"
     ),
     "translate_wan_addrs": _define_ignored_key("responses always have LAN addresses", SWITCH, False),
@@ -315,12 +315,12 @@ KEYS: dict[str, KeyDefinition] = {
     "tls_prefer_server_cipher_suites": _define_ignored_key("TLS has its own order", SWITCH),
     "server_name": _define_ignored_key("a certificate is for server.DATACENTER.DOMAIN", TEXT),
     "enable_agent_tls_for_checks": _define_ignored_key("checks send no client certificate", SWITCH, False),
-    "auto_encrypt.tls": _define_refused_key(OWN_CERTIFICATES, SWITCH, False),
-    "auto_encrypt.allow_tls": _define_refused_key(OWN_CERTIFICATES, SWITCH, False),
+    "auto_encrypt.tls": _define_key_unsafe_to_ignore(OWN_CERTIFICATES, SWITCH, False),
+    "auto_encrypt.allow_tls": _define_key_unsafe_to_ignore(OWN_CERTIFICATES, SWITCH, False),
     "auto_encrypt.dns_san": _define_ignored_key(FILES_ALONE, TEXTS),
     "auto_encrypt.ip_san": _define_ignored_key(FILES_ALONE, TEXTS),
-    "auto_config.enabled": _define_refused_key(FILES_ALONE, SWITCH, False),
-    "auto_config.authorization": _define_refused_key(FILES_ALONE, OBJECT, {"enabled": False}),
+    "auto_config.enabled": _define_key_unsafe_to_ignore(FILES_ALONE, SWITCH, False),
+    "auto_config.authorization": _define_key_unsafe_to_ignore(FILES_ALONE, OBJECT, {"enabled": False}),
     "auto_config.intro_token": replace(_define_ignored_key(FILES_ALONE, TEXT), secret=True),
     "auto_config.intro_token_file": _define_ignored_key(FILES_ALONE, TEXT),
     "auto_config.server_addresses": _define_ignored_key(FILES_ALONE, TEXTS),
@@ -334,7 +334,7 @@ KEYS: dict[str, KeyDefinition] = {
     "acl.policy_ttl": _define_ignored_key("policies come with their tokens", DURATION),
     "acl.role_ttl": _define_ignored_key("roles come with their tokens", DURATION),
     "acl.enable_key_list_policy": _define_bool_key("Require the level `list` to list keys"),
-    "acl.enable_token_replication": _define_refused_key(
+    "acl.enable_token_replication": _define_key_unsafe_to_ignore(
         "the primary datacenter is asked for each token", SWITCH, False
     ),
     "acl.enable_token_persistence": _define_bool_key("Persist the tokens that are set through the API"),
@@ -476,7 +476,7 @@ KEYS: dict[str, KeyDefinition] = {
     "license_path": _define_ignored_key(ENTERPRISE, TEXT),
     "reporting": _define_ignored_key(ENTERPRISE, OBJECT),
     "cloud": _define_ignored_key("there is no cloud integration", OBJECT),
-    "audit": _define_refused_key(ENTERPRISE, OBJECT, {"enabled": False}),
+    "audit": _define_key_unsafe_to_ignore(ENTERPRISE, OBJECT, {"enabled": False}),
     "read_replica": _define_ignored_key(ENTERPRISE, SWITCH, False, flag="read-replica"),
     "non_voting_server": _define_renamed_key("read_replica", SWITCH),
     "segment": _define_ignored_key(ENTERPRISE, TEXT, flag="segment"),

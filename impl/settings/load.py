@@ -73,7 +73,7 @@ class _SettingsReader:
         value: str = self.get(key, default)
         return value
 
-    def get_texts(self, key: str) -> tuple[str, ...]:
+    def get_text_list(self, key: str) -> tuple[str, ...]:
         return tuple(self.get(key, ()))
 
     def get_mapping(self, key: str) -> dict[str, str]:
@@ -152,8 +152,8 @@ class _SettingsReader:
         """Return the addresses of other agents as written, with templates expanded."""
         values: list[str] = []
         try:
-            for text in filter(None, self.get_texts(key)):
-                expanded = address_templates.expand(text)
+            for text in filter(None, self.get_text_list(key)):
+                expanded = address_templates.expand_templates(text)
                 if not expanded.strip():
                     self.warnings.append(f"{key}: {text!r} matches no address on this machine")
                 values += [text] if expanded == text else expanded.split()
@@ -174,7 +174,7 @@ def _parse_duration_setting(key: str, text: str, least_ns: int = 0) -> int:
     return value
 
 
-def unsupported_key_warnings(settings: Settings) -> list[str]:
+def check_unsupported_keys(settings: Settings) -> list[str]:
     """Return a warning for each unsupported key. Raises BrokenConfig if ignoring a key would be unsafe."""
     warnings = []
     for name, value in sorted(settings.items()):
@@ -432,7 +432,7 @@ def _read_http_config(read: _SettingsReader, clients: tuple[str, ...]) -> HttpCo
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name) or not value.isprintable():
             raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is not a valid header")
     try:
-        networks = read.get_texts("http_config.allow_write_http_from")
+        networks = read.get_text_list("http_config.allow_write_http_from")
         writers = tuple(str(ipaddress.ip_network(network, strict=False)) for network in networks)
     except ValueError as error:
         raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
@@ -444,19 +444,19 @@ def _read_http_config(read: _SettingsReader, clients: tuple[str, ...]) -> HttpCo
         port=read.get_port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
         https_addresses=read.get_listen_addresses("addresses.https", clients),
         socket_owner=(
-            _read_numeric_id(read, "unix_sockets.user"),
-            _read_numeric_id(read, "unix_sockets.group"),
+            _read_user_or_group_id(read, "unix_sockets.user"),
+            _read_user_or_group_id(read, "unix_sockets.group"),
         ),
         socket_mode=int(modes, 8) if modes else None,
         headers=headers,
-        blocked=read.get_texts("http_config.block_endpoints"),
+        blocked=read.get_text_list("http_config.block_endpoints"),
         writers=writers,
         default_wait_ns=read.get_duration("default_query_time", HttpConfig.default_wait_ns),
         wait_ns_max=longest_ns,
     )
 
 
-def _read_numeric_id(read: _SettingsReader, key: str) -> int:
+def _read_user_or_group_id(read: _SettingsReader, key: str) -> int:
     text = read.get_text(key)
     if not re.fullmatch(r"\d{0,10}", text):
         raise BrokenConfig(f"{key}: {text!r} is not a numeric id")
@@ -551,7 +551,7 @@ def load(
     for number, piece in enumerate(line.pieces, 1):
         settings = merge(settings, parse(os.fsencode(piece), f"-hcl, number {number}", "hcl", warnings))
     config, _ = _build_config(settings, dev=line.dev, warnings=warnings)
-    return config, [*warnings, *unsupported_key_warnings(settings)]
+    return config, [*warnings, *check_unsupported_keys(settings)]
 
 
 async def assign_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:

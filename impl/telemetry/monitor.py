@@ -19,7 +19,7 @@ LINES_MAX = 512
 count."""
 
 
-class Subscriber(logging.Handler):
+class LogSubscriber(logging.Handler):
     """A log handler that buffers lines for one monitor client."""
 
     def __init__(self, level: int, formatter: logging.Formatter | None) -> None:
@@ -45,7 +45,7 @@ class Subscriber(logging.Handler):
         return "".join(f"{line}\n" for line in lines)
 
 
-class _Subscribers:
+class _LogSubscriberSet:
     """The set of monitor clients.
 
     It lowers the root logger's level to that of the most verbose client, and keeps the other handlers at the
@@ -53,22 +53,22 @@ class _Subscribers:
     """
 
     def __init__(self) -> None:
-        self._all: list[Subscriber] = []
+        self._all: list[LogSubscriber] = []
         self._configured_level = logging.NOTSET
         """The configured log level, which the other handlers keep."""
         self._root_level = logging.NOTSET
 
-    def add(self, subscriber: Subscriber) -> None:
+    def add(self, subscriber: LogSubscriber) -> None:
         self._refresh_configured_level()
         self._all.append(subscriber)
         logging.getLogger().addHandler(subscriber)
-        self._set_levels()
+        self._update_log_levels()
 
-    def remove(self, subscriber: Subscriber) -> None:
+    def remove(self, subscriber: LogSubscriber) -> None:
         self._refresh_configured_level()
         self._all.remove(subscriber)
         logging.getLogger().removeHandler(subscriber)
-        self._set_levels()
+        self._update_log_levels()
 
     def _refresh_configured_level(self) -> None:
         """Update the remembered log level of the agent's configuration, if other code has changed the root
@@ -77,26 +77,26 @@ class _Subscribers:
         if not self._all or level != self._root_level:
             self._configured_level = level
 
-    def _set_levels(self) -> None:
+    def _update_log_levels(self) -> None:
         root = logging.getLogger()
         for handler in root.handlers:
-            if not isinstance(handler, Subscriber):
+            if not isinstance(handler, LogSubscriber):
                 handler.setLevel(self._configured_level if self._all else logging.NOTSET)
         self._root_level = min((self._configured_level, *(subscriber.level for subscriber in self._all)))
         root.setLevel(self._root_level)
 
 
-_subscribers = _Subscribers()
+_subscribers = _LogSubscriberSet()
 
 
 @contextlib.contextmanager
-def subscribe(level: int, as_json: bool) -> Iterator[Subscriber]:
+def subscribe(level: int, as_json: bool) -> Iterator[LogSubscriber]:
     """Subscribe to the log records at `level` and above for the duration of the context."""
     handlers = logging.getLogger().handlers
     formatter = (
         logs.JsonFormatter() if as_json else next((one.formatter for one in handlers if one.formatter), None)
     )
-    subscriber = Subscriber(level, formatter)
+    subscriber = LogSubscriber(level, formatter)
     _subscribers.add(subscriber)
     try:
         yield subscriber

@@ -44,8 +44,8 @@ def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
     """
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
-    subject = _make_name(name or f"Consul Agent CA {serial}")
-    builder = _make_builder(subject, subject, key.public_key(), serial, days)
+    subject = _make_x509_name(name or f"Consul Agent CA {serial}")
+    builder = _make_certificate_builder(subject, subject, key.public_key(), serial, days)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     builder = builder.add_extension(_make_key_usage(signs=True), critical=True)
     own = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
@@ -55,7 +55,7 @@ def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
     if domains:
         permitted = [x509.DNSName(domain) for domain in domains]
         builder = builder.add_extension(x509.NameConstraints(permitted, None), critical=True)
-    return _encode_pair(builder.sign(key, hashes.SHA256()), key)
+    return _encode_certificate_and_key(builder.sign(key, hashes.SHA256()), key)
 
 
 def make_certificate(
@@ -66,10 +66,10 @@ def make_certificate(
     With `both_ways`, the certificate is marked for both server and client authentication (extended key
     usage). Raises InvalidAuthority, or ValueError for an invalid name or address.
     """
-    signer, signer_key = _load_authority(authority)
+    signer, signer_key = _load_ca_certificate_and_key(authority)
     key = ec.generate_private_key(ec.SECP256R1())
-    builder = _make_builder(
-        _make_name(name), signer.subject, key.public_key(), x509.random_serial_number(), days
+    builder = _make_certificate_builder(
+        _make_x509_name(name), signer.subject, key.public_key(), x509.random_serial_number(), days
     )
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     builder = builder.add_extension(_make_key_usage(signs=False), critical=True)
@@ -82,10 +82,10 @@ def make_certificate(
     if both_ways:
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-    return _encode_pair(builder.sign(signer_key, hashes.SHA256()), key)
+    return _encode_certificate_and_key(builder.sign(signer_key, hashes.SHA256()), key)
 
 
-def _load_authority(
+def _load_ca_certificate_and_key(
     pair: Pair,
 ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey]:
     try:
@@ -100,7 +100,7 @@ def _load_authority(
     return certificate, key
 
 
-def _make_builder(
+def _make_certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, serial: int, days: int
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
@@ -116,7 +116,7 @@ def _make_builder(
     )
 
 
-def _make_name(common: str) -> x509.Name:
+def _make_x509_name(common: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common[:COMMON_NAME_MAX])])
 
 
@@ -134,6 +134,6 @@ def _make_key_usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _encode_pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Pair:
+def _encode_certificate_and_key(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Pair:
     encoded = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     return certificate.public_bytes(Encoding.PEM), encoded

@@ -79,7 +79,7 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
     """Read and validate the TLS settings. `take(key, default)` returns a key's value. Raises BrokenTls."""
     defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(ProtocolConfig)}
 
-    def read_protocol(section: str) -> ProtocolConfig:
+    def read_protocol_config(section: str) -> ProtocolConfig:
         given = {}
         for name, default in defaults.items():
             value = take(f"tls.{section}.{name}", default)
@@ -95,9 +95,9 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
 
     by_name = bool(take("tls.internal_rpc.verify_server_hostname", False))
     return TlsConfig(
-        internal_rpc=read_protocol("internal_rpc"),
+        internal_rpc=read_protocol_config("internal_rpc"),
         verify_server_hostname=by_name,
-        https=read_protocol("https"),
+        https=read_protocol_config("https"),
     )
 
 
@@ -131,7 +131,7 @@ class TlsContexts:
                 )
         self.rpc_in = _make_server_context(rpc, "internal_rpc")
         """The context for incoming RPC connections; None if there is no certificate."""
-        self.expires = None if self.rpc_in is None else _read_expiry(rpc.cert_file)
+        self.expires = None if self.rpc_in is None else _read_certificate_expiry(rpc.cert_file)
         """When the RPC certificate expires, in seconds since the Unix epoch."""
         self.https = _make_server_context(https, "https")
         self.rpc_out: ssl.SSLContext | None = None
@@ -141,11 +141,11 @@ class TlsContexts:
                 raise BrokenTls(
                     "tls.internal_rpc.verify_outgoing: no CA certificates were provided (ca_file, ca_path)"
                 )
-            self.rpc_out = _make_context(rpc, "internal_rpc", ssl.PROTOCOL_TLS_CLIENT)
+            self.rpc_out = _make_ssl_context(rpc, "internal_rpc", ssl.PROTOCOL_TLS_CLIENT)
             self.rpc_out.check_hostname = config.verify_server_hostname
 
 
-def _read_expiry(cert_file: str) -> float | None:
+def _read_certificate_expiry(cert_file: str) -> float | None:
     from cryptography import x509  # slow to import, and most agents have no certificate
 
     try:
@@ -157,13 +157,13 @@ def _read_expiry(cert_file: str) -> float | None:
 def _make_server_context(settings: ProtocolConfig, section: str) -> ssl.SSLContext | None:
     if not (settings.cert_file and settings.key_file):
         return None
-    context = _make_context(settings, section, ssl.PROTOCOL_TLS_SERVER)
+    context = _make_ssl_context(settings, section, ssl.PROTOCOL_TLS_SERVER)
     if settings.verify_incoming:
         context.verify_mode = ssl.CERT_REQUIRED
     return context
 
 
-def _make_context(settings: ProtocolConfig, section: str, protocol: int) -> ssl.SSLContext:
+def _make_ssl_context(settings: ProtocolConfig, section: str, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = VERSIONS[settings.tls_min_version]
     context.hostname_checks_common_name = False
@@ -177,7 +177,7 @@ def _make_context(settings: ProtocolConfig, section: str, protocol: int) -> ssl.
             raise _make_file_error(f"tls.{section}.ca_file", path, error) from None
     if settings.cert_file and settings.key_file:
         try:
-            context.load_cert_chain(settings.cert_file, settings.key_file, password=_refuse_passphrase)
+            context.load_cert_chain(settings.cert_file, settings.key_file, password=_refuse_encrypted_key)
         except OSError as error:
             files = f"{settings.cert_file}, {settings.key_file}"
             raise _make_file_error(f"tls.{section}.cert_file, key_file", files, error) from None
@@ -201,6 +201,6 @@ def _make_file_error(key: str, files: str, error: OSError) -> BrokenTls:
     return BrokenTls(f"{key}: {files}: {why or 'no certificate, or no matching key'}")
 
 
-def _refuse_passphrase() -> str:
+def _refuse_encrypted_key() -> str:
     """Refuse an encrypted key, for which OpenSSL would otherwise prompt on the terminal."""
     raise BrokenTls("tls: a key with a passphrase cannot be used")

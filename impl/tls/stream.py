@@ -75,7 +75,7 @@ class Session:
         except ssl.SSLError:
             pass  # Do not wait for the peer's close_notify. The peer may also be gone.
 
-    def take_outgoing(self) -> bytes:
+    def take_outgoing_bytes(self) -> bytes:
         """Return the encrypted bytes that must be sent to the peer."""
         return self._outgoing.read()
 
@@ -94,7 +94,7 @@ class TlsTransport(asyncio.Transport):
         self._session = session
 
     def flush(self) -> None:
-        data = self._session.take_outgoing()
+        data = self._session.take_outgoing_bytes()
         if data and not self.underlying.is_closing():
             self.underlying.write(data)
 
@@ -138,7 +138,7 @@ class TlsProtocol(asyncio.Protocol):
         """Wrap `inner`. A client passes `greeting`, which is sent in plaintext before the handshake."""
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """A future that completes after the handshake, or fails with an OSError."""
-        self.opened.add_done_callback(_retrieve_exception)
+        self.opened.add_done_callback(_mark_exception_retrieved)
         self._inner = inner
         self._session = session
         self._greeting = greeting
@@ -211,7 +211,7 @@ def explain_tls_error(error: ssl.SSLError | ssl.CertificateError) -> str:
     return f"TLS: {(getattr(error, 'reason', None) or str(error)).lower().replace('_', ' ')}"
 
 
-def _retrieve_exception(opened: asyncio.Future[None]) -> None:
+def _mark_exception_retrieved(opened: asyncio.Future[None]) -> None:
     """Retrieve the future's exception, so that asyncio does not log it if the future is never awaited."""
     if not opened.cancelled():
         opened.exception()

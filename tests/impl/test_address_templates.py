@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from splitbrain.impl.net import interfaces
-from splitbrain.impl.net.address_templates import expand
+from splitbrain.impl.net.address_templates import expand_templates
 from splitbrain.impl.net.interfaces import BROADCAST, LOOPBACK, MULTICAST, UP, Interface
 
 MACHINE = [
@@ -57,7 +57,7 @@ def braced(pipeline: str) -> str:
 
 @pytest.mark.parametrize(("pipeline", "expected"), CASES.items())
 def test_a_template_selects_what_go_sockaddr_selects(pipeline, expected) -> None:
-    assert expand(f"<{braced(pipeline)}>", MACHINE) == f"<{expected}>"
+    assert expand_templates(f"<{braced(pipeline)}>", MACHINE) == f"<{expected}>"
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test_a_template_selects_what_go_sockaddr_selects(pipeline, expected) -> None
 )
 def test_a_mistake_names_the_wrong_part(pipeline, error) -> None:
     with pytest.raises(ValueError, match=error):
-        expand(braced(pipeline), MACHINE)
+        expand_templates(braced(pipeline), MACHINE)
 
 
 @pytest.mark.skipif(shutil.which("ip") is None, reason="needs iproute2")

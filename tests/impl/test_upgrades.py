@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from splitbrain.impl.server.servers import describe_incompatibility, find_rejection_reasons
+from splitbrain.impl.server.servers import describe_incompatibility, find_reasons_to_reject_members
 from tests.support.addresses import subnet
 from tests.support.processes import WORKING_TREE, Process, await_true
 from tests.support.proconsul_releases import (
@@ -34,13 +34,13 @@ SERVER = {"role": "consul", "dc": "dc1", "id": "1", "port": "8300"}
     ],
 )
 def test_an_agent_with_another_protocol_is_refused_with_the_remedy(tags, reason):
-    assert reason in find_rejection_reasons({"other": SERVER | tags}, [], "dc1")["other"]
+    assert reason in find_reasons_to_reject_members({"other": SERVER | tags}, [], "dc1")["other"]
 
 
 @pytest.mark.parametrize("tags", [{"flavor": "proconsul"}, {"role": "node", "build": "1.15.4:0a1b2c3d"}])
 def test_the_previous_release_and_a_consul_client_are_compatible(tags):
     assert describe_incompatibility("other", SERVER | tags) == ""
-    assert find_rejection_reasons({"other": SERVER | tags}, [], "dc1") == {}
+    assert find_reasons_to_reject_members({"other": SERVER | tags}, [], "dc1") == {}
 
 
 @pytest.fixture

@@ -124,7 +124,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
     core = Gossip("ours", ours, build_lan_tags(CONFIG), LOCAL, random.Random(1), 0)
     with contextlib.closing(SystemDisk(tmp_path)) as disk:
         pool_keys = PoolKeys(CONFIG, make_system_ports(disk), "lan")
-        await pool_keys.load()
+        await pool_keys.load_or_create_keyring()
         joins, queries = [], []
         for address, data in heard:
             if address == consul:
@@ -137,7 +137,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
                 if isinstance(effect, JoinFinished):
                     joins.append(effect.error)
                 elif isinstance(effect, Query):
-                    report = await pool_keys.handle_query(effect.name, effect.payload)
+                    report = await pool_keys.handle_keyring_query(effect.name, effect.payload)
                     queries.append((effect.name, report.succeeded))
     assert joins == ["", ""]
     assert core.member("real").tags["role"] == "consul"

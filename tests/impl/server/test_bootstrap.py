@@ -116,7 +116,7 @@ async def begin(count: int, seed: int) -> tuple[set[Configuration], bool]:
             infos = [servers[name].info for name in sorted({*seen, server.info.id})]
             asking: Any = Lossy(server, servers, chance, loss=0.2 if attempt < 20 else 0.0)
             with contextlib.suppress(PowerLost):
-                if await server.bootstrapper.propose(infos, EXPECT, asking, ports):
+                if await server.bootstrapper.try_to_form_cluster(infos, EXPECT, asking, ports):
                     return True
         return False
 
@@ -181,25 +181,25 @@ async def test_two_of_three_founders_can_begin_what_was_decided(cluster: Any) ->
 async def test_a_promise_outlives_a_power_cut() -> None:
     server = Server("s1")
     earlier, later = Ballot(1, "s2"), Ballot(2, "s3")
-    assert (await server.bootstrapper.promise(later)).ledger.promised == later
+    assert (await server.bootstrapper.handle_promise_request(later)).ledger.promised == later
     server.restart()
-    assert not await server.bootstrapper.accept(AcceptedProposal(earlier, Configuration()))
-    assert (await server.bootstrapper.promise(earlier)).ledger.promised == later
+    assert not await server.bootstrapper.handle_accept_request(AcceptedProposal(earlier, Configuration()))
+    assert (await server.bootstrapper.handle_promise_request(earlier)).ledger.promised == later
 
 
 @pytest.mark.anyio
 async def test_of_two_that_were_accepted_the_later_one_may_have_been_decided() -> None:
     servers = {name: Server(name) for name in ("s1", "s2", "s3")}
     earlier, later = (Configuration((RaftServer(name, name),)) for name in ("s8", "s9"))
-    await servers["s1"].bootstrapper.accept(AcceptedProposal(Ballot(1, "s4"), earlier))
-    await servers["s2"].bootstrapper.accept(AcceptedProposal(Ballot(2, "s5"), later))
+    await servers["s1"].bootstrapper.handle_accept_request(AcceptedProposal(Ballot(1, "s4"), earlier))
+    await servers["s2"].bootstrapper.handle_accept_request(AcceptedProposal(Ballot(2, "s5"), later))
     ports = Ports(NoTime(), None, None, random.Random(1))  # type: ignore[arg-type]
     asking: Any = Lossy(servers["s3"], servers, random.Random(1), loss=0)
     seen = [one.info for one in servers.values()]
-    assert not await servers["s3"].bootstrapper.propose(seen, EXPECT, asking, ports), (
+    assert not await servers["s3"].bootstrapper.try_to_form_cluster(seen, EXPECT, asking, ports), (
         "it learns of the ballots"
     )
-    assert await servers["s3"].bootstrapper.propose(seen, EXPECT, asking, ports)
+    assert await servers["s3"].bootstrapper.try_to_form_cluster(seen, EXPECT, asking, ports)
     ledgers = [msgspec.msgpack.decode(one.disk.files[FILE], type=PaxosState) for one in servers.values()]
     assert [ledger.founded for ledger in ledgers] == [later] * 3
 
@@ -217,4 +217,4 @@ async def test_one_server_is_not_counted_as_two() -> None:
 
     seen = [one.info for one in servers.values()]
     ports = Ports(NoTime(), None, None, random.Random(1))  # type: ignore[arg-type]
-    assert not await servers["s1"].bootstrapper.propose(seen, EXPECT, Asking(), ports)  # type: ignore[arg-type]
+    assert not await servers["s1"].bootstrapper.try_to_form_cluster(seen, EXPECT, Asking(), ports)  # type: ignore[arg-type]

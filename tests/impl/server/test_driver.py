@@ -258,7 +258,7 @@ async def test_a_writer_that_meets_an_error_that_nobody_foresaw_ends_the_driver(
 async def test_a_driver_that_failed_takes_nothing_more() -> None:
     disk = MemoryDisk()
     async with leading(disk) as driver:
-        driver.fail(RuntimeError("over"))
+        driver.stop_with_error(RuntimeError("over"))
         proposal = asyncio.ensure_future(driver.propose(set_command("key")))
         done, _ = await asyncio.wait([proposal], timeout=0.1)
         assert not done

@@ -92,7 +92,7 @@ def test_nothing_is_received_behind_a_frame_that_was_rejected() -> None:
 
     def reject(frame: bytes) -> None:
         received.append(frame)
-        peers.reject("as told")
+        peers.log_and_abort("as told")
 
     peers.received = reject
     for payload in (b"bad", b"after"):

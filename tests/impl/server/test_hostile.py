@@ -299,7 +299,7 @@ async def test_frames_that_never_end_cost_a_bounded_memory(
                 await writer.drain()
             writers.append(writer)
         await asyncio.sleep(0.2)
-        assert sum(one.unfinished_bytes for one in server.agent._server_port.connections) <= 11_000_000
+        assert sum(one.partial_frame_bytes for one in server.agent._server_port.connections) <= 11_000_000
         assert await server.put("key", b"value")
         for writer in writers:
             writer.close()

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.records import CheckSpec
-from splitbrain.impl.server.probes import run_probe
+from splitbrain.impl.server.probes import run_health_check
 
 pytestmark = pytest.mark.anyio
 
@@ -27,7 +27,7 @@ class Site:
 
     async def check(self, path: str, user: str = "", **settings: Any) -> str:
         return (
-            await run_probe(
+            await run_health_check(
                 CheckSpec("a", "a", http=f"http://{user}{self.address}{path}", **settings), self.ports
             )
         )[0]

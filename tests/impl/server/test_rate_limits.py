@@ -29,7 +29,7 @@ def server() -> Iterator[Sandbox]:
 def limit(server: Sandbox, hcl: str) -> None:
     config, warnings = load(["-dev", f"-hcl=limits {{ {hcl} }}"], {})
     assert not warnings
-    server.agent.limits.configure(config.rate_limits)
+    server.agent.limits.apply_config(config.rate_limits)
 
 
 def statuses(server: Sandbox, line: str, times: int = 1) -> list[int]:
@@ -76,11 +76,11 @@ async def test_limits_hold_for_client_agents_and_do_not_trigger_the_down_policy(
     async with cluster(1, 1, acl=AclConfig(enabled=True, down_policy="allow")) as c:
         leader, client = await c.leader(), c["c1"]
         await eventually(lambda: client.statuses().get("s1") == "alive", "the client has joined")
-        leader.agent.limits.configure(closed)
+        leader.agent.limits.apply_config(closed)
         with pytest.raises(RequestFailed) as refusal:
             await client.put("a", b"1")
         assert refusal.value.code is FailureCode.RETRY_LATER
-        client.agent.limits.configure(RateLimitConfig(rpc_rate=0, rpc_max_burst=0))
+        client.agent.limits.apply_config(RateLimitConfig(rpc_rate=0, rpc_max_burst=0))
         with pytest.raises(RequestFailed, match="ACL not found"):
             await client.agent.resolve_token("forged")
 

@@ -11,7 +11,7 @@ from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, R
 from splitbrain.impl.server.reconciling import (
     ClusterView,
     NonVoterHealth,
-    StabilityTracker,
+    NonVoterStabilityTracker,
     choose_configuration_change,
 )
 
@@ -78,10 +78,10 @@ RULES = Autopilot(max_trailing_logs=250, server_stabilization_ns=10 * SECOND_NS)
     "ill", [{"alive": False}, {"missing": None}, {"missing": 251}, {"silent_ns": SECOND_NS}], ids=str
 )
 def test_a_newcomer_votes_once_it_has_been_healthy_for_long_enough(ill: dict[str, int | None]) -> None:
-    probation = StabilityTracker(0, 0)
+    probation = NonVoterStabilityTracker(0, 0)
 
     def passes(newcomer: NonVoterHealth, second: int) -> bool:
-        return bool(probation.find_promotable([newcomer], RULES, second * SECOND_NS))
+        return bool(probation.record_health_and_find_promotable([newcomer], RULES, second * SECOND_NS))
 
     assert not passes(replace(HEALTHY, **ill), 20)  # type: ignore[arg-type]
     assert not passes(HEALTHY, 21)
@@ -93,5 +93,9 @@ def test_a_newcomer_votes_once_it_has_been_healthy_for_long_enough(ill: dict[str
 
 def test_a_new_leader_takes_who_is_healthy_now() -> None:
     """Else a young cluster had to wait."""
-    assert StabilityTracker(0, 0).find_promotable([HEALTHY], RULES, SECOND_NS) == {"d"}
-    assert not StabilityTracker(0, 0).find_promotable([replace(HEALTHY, missing=251)], RULES, SECOND_NS)
+    assert NonVoterStabilityTracker(0, 0).record_health_and_find_promotable([HEALTHY], RULES, SECOND_NS) == {
+        "d"
+    }
+    assert not NonVoterStabilityTracker(0, 0).record_health_and_find_promotable(
+        [replace(HEALTHY, missing=251)], RULES, SECOND_NS
+    )

@@ -297,7 +297,7 @@ async def test_of_a_leader_whose_term_is_over_nothing_is_expected_but_word_of_wr
         ]
         for _ in calls:
             await asked.acquire()
-        clients.abandon(address, 7, "it is over")
+        clients.abandon_connection(address, 7, "it is over")
         with pytest.raises(ConnectionLost, match=r"^it is over$"):
             await calls[0]
         gates[b"answered"].set()
@@ -320,7 +320,7 @@ async def test_what_was_not_sent_when_a_leaders_term_ends_can_be_sent_to_another
             connecting.set()
             await may_connect.wait()
             transport = await super().connect(factory, address)
-            asyncio.get_running_loop().call_soon(clients.abandon, address, 2, "it is over")
+            asyncio.get_running_loop().call_soon(clients.abandon_connection, address, 2, "it is over")
             return transport
 
     async def answer(request: Request[Any], options: Options, forwarded: bool) -> Reply[Any]:
@@ -332,7 +332,7 @@ async def test_what_was_not_sent_when_a_leaders_term_ends_can_be_sent_to_another
             write = asyncio.ensure_future(clients.call(address, Write(b""), DEFAULT, True, SECOND_NS, term))
             await connecting.wait()
             if term == 1:
-                clients.abandon(address, term, "it is over")
+                clients.abandon_connection(address, term, "it is over")
             may_connect.set()
             with pytest.raises(ServerUnreachable, match="it is over"):
                 await write

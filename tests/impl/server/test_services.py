@@ -22,7 +22,7 @@ from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import run_probe, run_program
+from splitbrain.impl.server.probes import run_health_check, run_program
 from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import Api
 
@@ -287,7 +287,7 @@ async def test_whatever_a_check_is_told_to_ask_it_finds_something(
     """What it raised ended it, and its status stayed for ever."""
     disk = SystemDisk(tmp_path)
     try:
-        assert (await run_probe(probe, make_system_ports(disk)))[0] == "critical"
+        assert (await run_health_check(probe, make_system_ports(disk)))[0] == "critical"
         await eventually(lambda: not _runs("sleep", SECONDS), "no process stays")
     finally:
         disk.close()
@@ -422,7 +422,7 @@ async def test_what_comes_while_the_catalog_is_told_of_something_else_is_told_ne
     disk = SystemDisk(tmp_path)
     own = local.LocalState(config, make_system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
     await own.register(Service("c1", "first", "first"), ())
-    telling = asyncio.create_task(own.keep_in_sync())
+    telling = asyncio.create_task(own.run_catalog_sync_loop())
     try:
         async with asyncio.timeout(30):
             await told.wait()

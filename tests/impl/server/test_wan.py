@@ -36,7 +36,7 @@ from splitbrain.impl.gossip import keys
 from splitbrain.impl.records import Event
 from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
-from splitbrain.impl.server.routing import _NoResponse
+from splitbrain.impl.server.routing import _NoResponseError
 from tests.impl.http.conftest import Api
 from tests.support.acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
 from tests.support.agents import QUICK_GOSSIP, Cluster, Node, QuickRaft, Switch, eventually
@@ -224,7 +224,7 @@ async def test_each_server_of_a_datacenter_is_asked_whoever_else_asks_there(
             if address == second.address:  # another request fails here, and then is refused by the third
                 servers.mark_failed(second)
                 servers.mark_failed(third)
-            raise _NoResponse("no answer")
+            raise _NoResponseError("no answer")
 
         monkeypatch.setattr(here._router, "_attempt_rpc", call)
         await here.request(Get("key"), THERE)
