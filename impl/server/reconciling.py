@@ -47,7 +47,8 @@ def choose_configuration_change(
     quorum.
 
     `known` is the leader's view of the servers' health. `cleans_up` enables the automatic removal of dead
-    servers, which does not reduce the number of voters below `voters_min`.
+    servers, which does not reduce the number of voters below `voters_min`. Dead servers that block the
+    removal of a leaving server are removed regardless of both settings (rule 1).
     """
 
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
