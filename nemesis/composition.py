@@ -13,8 +13,8 @@ from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.moments import delay_faults_until_moment
-from splitbrain.nemesis.redraw import build_package_with_spare_faults
+from splitbrain.nemesis.moments import delay_faults_until_trigger_event
+from splitbrain.nemesis.redraw import build_package_with_fallback_schedules
 from splitbrain.nemesis.schedule import Timing
 
 RUN_CAPABILITIES = {
@@ -32,7 +32,7 @@ def build_seeded_package(
 
     Raises UnknownTarget if `timing` names a target that the nemesis does not have.
     """
-    return build_package_with_spare_faults(
+    return build_package_with_fallback_schedules(
         lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
     )
 
@@ -77,7 +77,7 @@ def compose(
         skipped=skipped,
         spare={kind: spare for package in packages for kind, spare in package.spare.items()},
     )
-    return delay_faults_until_moment(moment, whole, packages) if moment else whole
+    return delay_faults_until_trigger_event(moment, whole, packages) if moment else whole
 
 
 class ComposedNemesis:

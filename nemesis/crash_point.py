@@ -59,7 +59,7 @@ class CrashPoint:
         if operation.f == "stop-crash-point":
             return await self._stop_fault(environment)
         plan = await _draw_crash_plan(environment, operation.value)
-        plan |= await targets.report_nodes_without_writes(environment, plan["nodes"])
+        plan |= await targets.describe_nodes_without_disk_writes(environment, plan["nodes"])
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:
@@ -96,7 +96,7 @@ class CrashPoint:
             await asyncio.sleep(delay)
             cluster = environment.cluster
             if plan.get("heirless") and node != plan.get("leader"):
-                for one in await _find_surviving_record_holders(environment, plan):
+                for one in await _find_nodes_that_may_hold_lost_record(environment, plan):
                     await cluster.kill(one)
             if cluster.running(node) or node in environment.taken:
                 return
@@ -141,7 +141,9 @@ class CrashPoint:
         }
 
 
-async def _find_surviving_record_holders(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
+async def _find_nodes_that_may_hold_lost_record(
+    environment: Environment, plan: Mapping[str, Any]
+) -> list[str]:
     """Return the nodes that may hold the only remaining copy of a record, such as a vote, that the crashed
     nodes have lost.
 

@@ -89,7 +89,7 @@ class _PlaceholderNemesis(Nemesis):
         raise NotImplementedError
 
 
-def load_factory(name: str, from_record: bool) -> Factory:
+def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
     """Return a factory that builds the package for a user's nemesis class, given as "module:Class".
 
     With `from_record`, a placeholder is used and the class is not imported. Raises NemesisError if the class
@@ -119,4 +119,4 @@ def load_factory(name: str, from_record: bool) -> Factory:
 
 
 # The name in earlier releases.
-factory = load_factory
+factory = load_user_nemesis_factory

@@ -67,7 +67,7 @@ class Disk:
             self._damaged.update(node for node, what in note["damaged"].items() if what is not None)
             self._ever_damaged |= self._damaged
         else:
-            note |= await targets.report_nodes_without_writes(environment, nodes)
+            note |= await targets.describe_nodes_without_disk_writes(environment, nodes)
             self._affected.update(nodes)
             for node in nodes:
                 await cluster.set_disk(node, condition)

@@ -17,7 +17,7 @@ from splitbrain.nemesis.schedule import (
     schedule_faults,
     schedule_faults_on_new_leaders,
 )
-from splitbrain.nemesis.sequences import is_fault_sequence, schedule_sequence
+from splitbrain.nemesis.sequences import is_fault_sequence_selected, schedule_fault_sequence
 
 
 class Kill:
@@ -66,14 +66,14 @@ def schedule_kills(
 ) -> list[Operation]:
     """Return the schedule of start and stop operations for a fault that takes nodes down and restarts them,
     such as "kill" or "power"."""
-    if is_fault_sequence(timing):
-        return schedule_sequence(name, nodes, timing, random)
+    if is_fault_sequence_selected(timing):
+        return schedule_fault_sequence(name, nodes, timing, random)
     if timing.short_reigns:
         return schedule_faults_on_new_leaders(name, timing, random, starts_again=True)
-    return schedule_faults(name, list_targets(nodes, able), timing, random)
+    return schedule_faults(name, list_process_fault_targets(nodes, able), timing, random)
 
 
-def list_targets(nodes: int, able: frozenset[str]) -> list[str]:
+def list_process_fault_targets(nodes: int, able: frozenset[str]) -> list[str]:
     """Return the targets, such as "leader" and "minority", that a kill or pause can have in this cluster."""
     several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
     return [*targets.filter_possible_targets(nodes, *targets.PROCESS_TARGETS), *several]

@@ -87,11 +87,11 @@ async def _run_maintenance(
     """
     system: Any = environment.system  # it is `Operated`, or the run would lack the capability
 
-    async def operate_on_node(node: str) -> None:
+    async def run_maintenance_on_node(node: str) -> None:
         async with asyncio.timeout(timeout):
             await system.operate(environment.cluster, environment.options_for(node), node, work)
 
-    outcomes = await asyncio.gather(*map(operate_on_node, nodes), return_exceptions=True)
+    outcomes = await asyncio.gather(*map(run_maintenance_on_node, nodes), return_exceptions=True)
     refused = {}
     for node, outcome in zip(nodes, outcomes, strict=True):
         if isinstance(outcome, (Refused, Indeterminate, OSError)):

@@ -13,7 +13,7 @@ and the history records that. The wait postpones the schedule and lengthens the 
 length. Clients keep working meanwhile.
 
 An operator's action may be what logs the line. So in a run with both, the actions keep their times, and each
-fault waits for its moment until the time limit (`ActionAndFaultSchedule`).
+fault waits for its moment until the time limit (`MergedActionAndFaultSchedule`).
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from splitbrain.harness.worlds import Cluster, InjectionError, SetupError, node_
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import NemesisError
-from splitbrain.nemesis.schedule import PostponedSchedule, postpone_step
+from splitbrain.nemesis.schedule import PostponedSchedule, compute_delayed_step
 
 ELECTION, ACTION, LOG = "election", "action", "log:"
 
@@ -56,7 +56,7 @@ _ACTION_SECONDS = 0.1
 """How long after its start an action still counts as a moment."""
 
 
-def parse_moment(text: str) -> tuple[str, float]:
+def parse_moment_option(text: str) -> tuple[str, float]:
     """Split a value of `--moment` into the awaited event and the longest delay after it, in seconds.
 
     For example, "log+0.05:TEXT" gives ("log:TEXT", 0.05). Raises NemesisError.
@@ -73,7 +73,7 @@ def parse_moment(text: str) -> tuple[str, float]:
     return moment, float(delay or 0)
 
 
-def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
+def delay_faults_until_trigger_event(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     """Return a copy of the package `whole` in which each fault waits for an event, such as an election,
     before it starts.
 
@@ -82,7 +82,7 @@ def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Packa
     """
     actions = [part for part in parts if all(get_fault_kind(name).operator_action for name in part.kinds)]
     faults = [part for part in parts if part not in actions and part.generator is not None]
-    name, _ = parse_moment(moment)
+    name, _ = parse_moment_option(moment)
     if name == ACTION and not (actions and faults):
         raise NemesisError(
             f"the moment {ACTION} needs an operator's action and a fault: maintenance,kill:one"
@@ -95,7 +95,7 @@ def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Packa
         nemesis=MomentTriggeredNemesis(
             whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)
         ),
-        generator=ActionAndFaultSchedule(
+        generator=MergedActionAndFaultSchedule(
             actions=gen.any_of(*(part.generator for part in actions)),
             faults=gen.any_of(*(part.generator for part in faults)),
         ),
@@ -103,7 +103,7 @@ def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Packa
     )
 
 
-class ActionAndFaultSchedule(msgspec.Struct, frozen=True):
+class MergedActionAndFaultSchedule(msgspec.Struct, frozen=True):
     """A generator that merges two schedules: operator actions such as maintenance, and faults that wait for
     an event.
 
@@ -121,7 +121,7 @@ class ActionAndFaultSchedule(msgspec.Struct, frozen=True):
     """Whether the moment has just come."""
 
     def op(self, context: Context) -> Step:
-        action, fault = self.actions.op(context), postpone_step(self.faults, context, self.late)
+        action, fault = self.actions.op(context), compute_delayed_step(self.faults, context, self.late)
         action_ns, fault_ns = _get_step_time(action), _get_step_time(fault)
         if isinstance(action, tuple) and action_ns <= fault_ns and not self.has_come:
             return action[0], msgspec.structs.replace(self, actions=action[1])
@@ -131,7 +131,7 @@ class ActionAndFaultSchedule(msgspec.Struct, frozen=True):
         if not is_start(operation.f):
             return operation, msgspec.structs.replace(self, faults=faults)
         if self.has_come:
-            return operation, ActionAndFaultSchedule(self.actions, faults, self.late)
+            return operation, MergedActionAndFaultSchedule(self.actions, faults, self.late)
         seconds = min(_WATCH_SECONDS, (action_ns - fault_ns) / 1e9)
         since = operation.time if self.waiting_since is None else self.waiting_since
         watch = msgspec.structs.replace(operation, f=AWAIT_MOMENT, value=seconds)
@@ -141,7 +141,7 @@ class ActionAndFaultSchedule(msgspec.Struct, frozen=True):
         actions, faults = self.actions.update(context, event), self.faults.update(context, event)
         if event.f == AWAIT_MOMENT and isinstance(event.value, Mapping) and event.value["node"] is not None:
             assert self.waiting_since is not None
-            return ActionAndFaultSchedule(
+            return MergedActionAndFaultSchedule(
                 actions, faults, self.late + event.time - self.waiting_since, has_come=True
             )
         has_waited = is_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
@@ -163,7 +163,7 @@ class MomentTriggeredNemesis:
         """Wrap `nemesis`. Raises NemesisError if `moment` is invalid."""
         self.fs = nemesis.fs
         self._nemesis = nemesis
-        self._moment, self._delay_max = parse_moment(moment)
+        self._moment, self._delay_max = parse_moment_option(moment)
         self._exempt = exempt
         self._logs: _LogFollower | None = None
         """The positions in the logs, shared by consecutive `await-moment` operations."""
@@ -174,7 +174,7 @@ class MomentTriggeredNemesis:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == AWAIT_MOMENT:
-            return await self._await_moment(environment, operation.value)
+            return await self._await_trigger_event(environment, operation.value)
         self._logs = None
         given = operation.value if isinstance(operation.value, Mapping) else {}
         if "deposed" in given:
@@ -221,7 +221,7 @@ class MomentTriggeredNemesis:
     def _awaited_log_text(self) -> str:
         return self._moment.removeprefix(LOG)
 
-    async def _await_moment(self, environment: Environment, seconds: float) -> dict[str, Any]:
+    async def _await_trigger_event(self, environment: Environment, seconds: float) -> dict[str, Any]:
         began, nodes = self._action
         if self._moment != ACTION:
             logs = self._logs = self._logs or _LogFollower(environment.cluster)
@@ -243,7 +243,7 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
     system, cluster = environment.system, environment.cluster
     loop = asyncio.get_running_loop()
     began = loop.time()
-    before = await targets.ask_for_leader(environment)
+    before = await targets.fetch_current_leader(environment)
     await await_idle()
     if before is not None:
         others = [
@@ -257,7 +257,7 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
         environment.plans.append((began, KILL.start, no_fault))
         await _depose_leader(environment, before, heir)
     while True:
-        if await targets.ask_for_leader(environment) not in (None, before):
+        if await targets.fetch_current_leader(environment) not in (None, before):
             return
         await asyncio.sleep(_POLL_SECONDS)
 

@@ -91,7 +91,7 @@ class Network:
         await cluster.shape(shaped)
         if repeats.flap_seconds:
             self._repeat_in_background(
-                repeats.flap_seconds, _make_link_shape_rotator(cluster.shape, distances, shaped)
+                repeats.flap_seconds, _make_link_flapping_callback(cluster.shape, distances, shaped)
             )
         if repeats.reset_seconds:
             await self._reset_connections(environment, links)
@@ -130,7 +130,7 @@ class Network:
         return fields
 
 
-def _make_link_shape_rotator(
+def _make_link_flapping_callback(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
     """Return an async function that passes the next of `shapes` to `shape` on each call, and starts over
@@ -141,12 +141,12 @@ def _make_link_shape_rotator(
     """
     count = 0
 
-    async def apply_next_shape() -> None:
+    async def apply_next_link_shapes() -> None:
         nonlocal count
         await shape(shapes[count % len(shapes)])
         count += 1
 
-    return apply_next_shape
+    return apply_next_link_shapes
 
 
 async def _resolve_links(environment: Environment, specification: Any) -> tuple[list[Link], dict[str, Any]]:
@@ -194,7 +194,7 @@ def build_network_package(nodes: int, timing: Timing, random: Random, able: froz
         *([SLOW_WAN] if SEVERAL_DATACENTERS in able else []),
     ]
     kinds = [{"target": name, **specification} for name, specification in KINDS.items()]
-    kinds += [_parse_specification(name) for name in timing.targets if "=" in name]
+    kinds += [_parse_network_fault_spec(name) for name in timing.targets if "=" in name]
     # The simulator draws only the mixtures, so that its seeds keep their meaning.
     everything = [*mixtures, *(kinds if timing.targets or "jitter" in able else [])]
     offered = select_targets(everything, timing.targets)
@@ -233,7 +233,7 @@ def _keep_supported_effects(
     return kept if len(kept) > 1 else None
 
 
-def _parse_specification(text: str) -> dict[str, Any]:
+def _parse_network_fault_spec(text: str) -> dict[str, Any]:
     """Parse a user's description of a network fault, such as "lost=0.2+links=one". Raises UnknownTarget if it
     is invalid."""
     fields: dict[str, Any] = {"links": "all"}

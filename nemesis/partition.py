@@ -18,7 +18,7 @@ from splitbrain.nemesis.schedule import (
     schedule_faults,
     schedule_faults_on_new_leaders,
 )
-from splitbrain.nemesis.sequences import POSITION, is_fault_sequence, schedule_sequence
+from splitbrain.nemesis.sequences import POSITION, is_fault_sequence_selected, schedule_fault_sequence
 
 SUCCESSION = "succession"
 
@@ -158,12 +158,12 @@ def build_partition_package(nodes: int, timing: Timing, random: Random, able: fr
     ]
     always = next(one for one in (targets.DATACENTER, SUCCESSION, "leader") if one in possible)
     reign = max(_REIGN_SECONDS, _REIGN * timing.fault_seconds)
-    if is_fault_sequence(timing):
-        schedule = schedule_sequence("partition", nodes, timing, random)
+    if is_fault_sequence_selected(timing):
+        schedule = schedule_fault_sequence("partition", nodes, timing, random)
     elif timing.short_reigns:
         schedule = schedule_faults_on_new_leaders("partition", timing, random)
     else:
-        schedule = _add_successor_partitions(
+        schedule = _add_partitions_of_next_leader(
             schedule_faults("partition", possible, timing, random, always, 2 * reign), reign
         )
     return Package(
@@ -176,7 +176,7 @@ def build_partition_package(nodes: int, timing: Timing, random: Random, able: fr
     )
 
 
-def _add_successor_partitions(schedule: Sequence[Operation], reign: float) -> list[Operation]:
+def _add_partitions_of_next_leader(schedule: Sequence[Operation], reign: float) -> list[Operation]:
     """Return the schedule with a second partition added halfway through each fault whose target is
     `succession`.
 

@@ -9,9 +9,14 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.kill import list_targets
+from splitbrain.nemesis.kill import list_process_fault_targets
 from splitbrain.nemesis.schedule import LEADER, Timing, schedule_faults
-from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_fault_sequence, schedule_sequence
+from splitbrain.nemesis.sequences import (
+    LATEST,
+    SUCCESSOR,
+    is_fault_sequence_selected,
+    schedule_fault_sequence,
+)
 
 
 class Pause:
@@ -59,9 +64,9 @@ def build_pause_package(nodes: int, timing: Timing, random: Random, able: frozen
         name="pause",
         capabilities=frozenset({"pause"}),
         nemesis=Pause(),
-        generator=schedule_sequence("pause", nodes, timing, random)
-        if is_fault_sequence(timing)
-        else schedule_faults("pause", list_targets(nodes, able), timing, random),
+        generator=schedule_fault_sequence("pause", nodes, timing, random)
+        if is_fault_sequence_selected(timing)
+        else schedule_faults("pause", list_process_fault_targets(nodes, able), timing, random),
         final_generator=Operation("stop-pause"),
         marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )

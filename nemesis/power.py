@@ -26,7 +26,7 @@ class Power:
         if operation.f == "stop-power":
             return {"nodes": await restart_nodes(environment)}
         nodes, note = await targets.choose_nodes(environment, operation.value)
-        note |= await targets.report_nodes_without_writes(environment, nodes)
+        note |= await targets.describe_nodes_without_disk_writes(environment, nodes)
         await asyncio.gather(*(environment.cluster.power_off(node) for node in nodes))
         return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
 

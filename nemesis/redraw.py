@@ -2,7 +2,7 @@
 
 A fault that finds every node down waits until another fault's stop has started some nodes
 (`RetryingFaultSchedule`). A kind of fault that has had no effect by the end of the main phase is injected
-again, alone, on the healed cluster (`build_package_with_spare_faults`; `harness.run.phases` decides
+again, alone, on the healed cluster (`build_package_with_fallback_schedules`; `harness.run.phases` decides
 when).
 """
 
@@ -25,8 +25,8 @@ from splitbrain.nemesis.schedule import (
     DurationPreservingSchedule,
     PostponedSchedule,
     Timing,
-    compute_min_slot_seconds,
-    postpone_step,
+    compute_delayed_step,
+    compute_min_seconds_per_fault,
 )
 from splitbrain.nemesis.targets import ALL_DOWN
 
@@ -55,7 +55,7 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
 
     def op(self, context: Context) -> Step:
         if not self.missed:
-            step = postpone_step(self.source, context, self.late)
+            step = compute_delayed_step(self.source, context, self.late)
             if not isinstance(step, tuple):
                 return step
             operation, source = step
@@ -77,18 +77,18 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
             return updated
         if event.f == self.order.f and event.value.get(ALL_DOWN):
             return msgspec.structs.replace(updated, missed=True)
-        if self.missed and self.due is None and _has_started_nodes(event):
+        if self.missed and self.due is None and _did_operation_start_nodes(event):
             return msgspec.structs.replace(updated, due=event.time + nanoseconds(BOOT_SECONDS))
         return updated
 
 
-def _has_started_nodes(completed: Op) -> bool:
+def _did_operation_start_nodes(completed: Op) -> bool:
     """Return whether this completed nemesis operation started or restarted any node."""
     starts = not is_start(completed.f) and get_fault_kind(parse_fault_name(completed.f)).stop_starts != "none"
     return bool(completed.value.get("restarted") or (starts and completed.value.get("nodes")))
 
 
-def build_package_with_spare_faults(
+def build_package_with_fallback_schedules(
     make: Callable[[Timing, Random], Package], timing: Timing, stream: str
 ) -> Package:
     """Build a package (a nemesis and its schedule) with `make`, and add short fallback schedules as its
@@ -101,18 +101,18 @@ def build_package_with_spare_faults(
     if timing.duration and isinstance(package.generator, list):
         package = replace(package, generator=DurationPreservingSchedule(gen.lift(package.generator)))
     seconds = 2.25 * max(
-        SPARE_TURN_SECONDS, compute_min_slot_seconds(timing.fault_seconds)
+        SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.fault_seconds)
     )  # a lead-in and two turns
     spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
     if timing.duration:
-        seconds = 2.25 * max(SPARE_TURN_SECONDS, compute_min_slot_seconds(timing.duration))
+        seconds = 2.25 * max(SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.duration))
         spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)
 
-    def draw_spare_schedule(attempt: int, begin_ns: int) -> Generator:
+    def draw_fallback_schedule(attempt: int, begin_ns: int) -> Generator:
         return PostponedSchedule(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)
 
     return replace(
         package,
         generator=package.generator if timing.alone else RetryingFaultSchedule(gen.lift(package.generator)),
-        spare=dict.fromkeys(package.kinds, FallbackFaults(draw_spare_schedule, seconds)),
+        spare=dict.fromkeys(package.kinds, FallbackFaults(draw_fallback_schedule, seconds)),
     )

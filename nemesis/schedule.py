@@ -94,7 +94,7 @@ class PostponedSchedule(GeneratorWrapper, frozen=True):
     """Nanoseconds."""
 
     def op(self, context: Context) -> Step:
-        step = postpone_step(self.source, context, self.late)
+        step = compute_delayed_step(self.source, context, self.late)
         return (step[0], PostponedSchedule(step[1], self.late)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -142,7 +142,7 @@ class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
         return DurationPreservingSchedule(source, self.late_ns + event.time - self.invoked_ns)
 
 
-def postpone_step(source: Generator, context: Context, late: int) -> Step:
+def compute_delayed_step(source: Generator, context: Context, late: int) -> Step:
     """Return the next step of the generator `source`, with its operation delayed by `late` nanoseconds."""
     step = source.op(context.at(context.time - late))
     if not isinstance(step, tuple):
@@ -152,7 +152,7 @@ def postpone_step(source: Generator, context: Context, late: int) -> Step:
     return msgspec.structs.replace(operation, time=operation.time + late), rest
 
 
-def compute_min_slot_seconds(fault_seconds: float) -> float:
+def compute_min_seconds_per_fault(fault_seconds: float) -> float:
     """Return the shortest time slot, in seconds, that fits a fault of `fault_seconds` and the quiet period
     around it."""
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
@@ -193,12 +193,12 @@ def schedule_faults(
     targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
-    least_period = compute_min_slot_seconds(least_seconds)
+    least_period = compute_min_seconds_per_fault(least_seconds)
     seconds = timing.time_limit - lead_in
     takes_turns = timing.turn[1] * least_period <= seconds and not timing.duration
     number, kinds = timing.turn if takes_turns else (0, 1)
     if timing.duration:
-        least_period = compute_min_slot_seconds(timing.duration)
+        least_period = compute_min_seconds_per_fault(timing.duration)
     count = max(2, kinds, int(seconds / (timing.interval or max(timing.period / kinds, least_period))))
     if kinds > 1 and not timing.interval:
         count = max(count, min(2 * kinds, int(seconds / least_period)))

@@ -134,5 +134,7 @@ def _list_factories_in_heal_order(
 ) -> Mapping[str, Factory]:
     """Return the factories of the named nemeses, in the order in which their faults are healed. Users' own
     nemeses come first."""
-    others = {name: custom.load_factory(name, from_record) for name in names if name not in known}
+    others = {
+        name: custom.load_user_nemesis_factory(name, from_record) for name in names if name not in known
+    }
     return {**others, **{name: known[name] for name in known if name in names}}

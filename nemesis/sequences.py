@@ -37,7 +37,7 @@ _Step = tuple[str | None, float]
 """The target of a start, or None for a stop; and the seconds until the next step."""
 
 
-def is_fault_sequence(timing: Timing) -> bool:
+def is_fault_sequence_selected(timing: Timing) -> bool:
     """Return whether `timing.targets` names a sequence of faults, such as `rolling`.
 
     Raises UnknownTarget if a sequence is combined with another target.
@@ -48,14 +48,14 @@ def is_fault_sequence(timing: Timing) -> bool:
     return bool(named)
 
 
-def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
+def schedule_fault_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
     """Return the start and stop operations of a fault sequence, such as `rolling`, up to the time limit.
     `timing.targets` names the sequence."""
     steps = _FaultSequencePlanner(kind, nodes, timing, random)
     draw = {
-        ROLLING: steps.draw_rolling_steps,
-        RELAPSE: steps.draw_relapse_steps,
-        SUCCESSIVE: steps.draw_successive_leader_steps,
+        ROLLING: steps.draw_rolling_faults,
+        RELAPSE: steps.draw_faults_during_recovery,
+        SUCCESSIVE: steps.draw_faults_on_successive_leaders,
     }
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = []
@@ -82,13 +82,13 @@ class _FaultSequencePlanner:
         self._duration = timing.duration or interval / 2
         self._quiet = interval - self._duration
 
-    def draw_rolling_steps(self) -> Iterator[_Step]:
+    def draw_rolling_faults(self) -> Iterator[_Step]:
         """Yield steps that start and stop a fault on each node in turn, in a random order that repeats."""
         for position in cycle(self._random.sample(self._positions, len(self._positions))):
             yield position, self._draw_fault_seconds()
             yield None, self._draw_gap_seconds()
 
-    def draw_relapse_steps(self) -> Iterator[_Step]:
+    def draw_faults_during_recovery(self) -> Iterator[_Step]:
         """Yield steps for pairs of faults: a fault on one node, and a brief second fault soon after the first
         is healed."""
         everyone = "one-way" if self._kind == "partition" else "all"
@@ -102,7 +102,7 @@ class _FaultSequencePlanner:
             )
             yield None, self._quiet
 
-    def draw_successive_leader_steps(self) -> Iterator[_Step]:
+    def draw_faults_on_successive_leaders(self) -> Iterator[_Step]:
         """Yield steps that start and stop a fault on each successive leader."""
         for number in count():
             yield LEADER, self._draw_fault_seconds()

@@ -112,7 +112,7 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     try:
         async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS if named else 0):
             while True:
-                node = await ask_for_leader(environment)
+                node = await fetch_current_leader(environment)
                 if node in cluster.nodes:
                     return node, {}
                 if node is not None:
@@ -131,25 +131,27 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
 
 async def _await_leader_loss(environment: Environment) -> None:
     """Wait briefly until the present leader, if there is one, has lost its leadership."""
-    present = await ask_for_leader(environment)
+    present = await fetch_current_leader(environment)
     try:
         async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS):
             while present is not None:
                 await asyncio.sleep(_LEADER_POLL)
-                if await ask_for_leader(environment) != present:
+                if await fetch_current_leader(environment) != present:
                     break
     except TimeoutError:
         pass
 
 
-async def ask_for_leader(environment: Environment) -> str | None:
+async def fetch_current_leader(environment: Environment) -> str | None:
     """Return the leader of the fault's datacenter, if the system names one in time."""
     return await environment.lookups.find_leader(
         environment.system, environment.cluster, choose_datacenter(environment)
     )
 
 
-async def report_nodes_without_writes(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
+async def describe_nodes_without_disk_writes(
+    environment: Environment, nodes: Sequence[str]
+) -> dict[str, Any]:
     """Return a field for the history, {"unwritten": [...]}, that lists those of `nodes` that never wrote to
     disk.
 

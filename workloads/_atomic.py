@@ -40,7 +40,7 @@ class AtomicClient(Protocol):
         """Return the value of each key, from one transaction."""
         ...
 
-    async def change(self, keys: Sequence[str], change: Change) -> None:
+    async def read_modify_write(self, keys: Sequence[str], change: Change) -> None:
         """Read the keys and write the values that `change` computes from them, in one transaction."""
         ...
 
@@ -80,7 +80,7 @@ class OneShotAtomicClient:
             key: value for _, key, value in await self._client.perform([["r", key, None] for key in keys])
         }
 
-    async def change(self, keys: Sequence[str], change: Change) -> None:
+    async def read_modify_write(self, keys: Sequence[str], change: Change) -> None:
         raise SetupError("the system's clients send whole transactions, so a write cannot depend on a read")
 
 
@@ -95,7 +95,7 @@ class InteractiveAtomicClient:
         async with self._open_transaction() as client:
             return {key: await client.read(key) for key in keys}
 
-    async def change(self, keys: Sequence[str], change: Change) -> None:
+    async def read_modify_write(self, keys: Sequence[str], change: Change) -> None:
         async with self._open_transaction() as client:
             for key, value in change({key: await client.read(key) for key in keys}).items():
                 await client.write(key, value)
@@ -151,7 +151,7 @@ class OptimisticAtomicClient:
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
         return {key: found.value for key, found in (await self._client.read_all(keys)).items()}
 
-    async def change(self, keys: Sequence[str], change: Change) -> None:
+    async def read_modify_write(self, keys: Sequence[str], change: Change) -> None:
         try:
             found = await self._client.read_all(keys) if keys else {}
         except Indeterminate as error:
@@ -184,7 +184,7 @@ class OptimisticAtomicClient:
                 done.append([f, key, argument])
             return written
 
-        await self.change([key for key, f in first.items() if f != "w"], compute_writes)
+        await self.read_modify_write([key for key, f in first.items() if f != "w"], compute_writes)
         return done
 
 

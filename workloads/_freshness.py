@@ -23,7 +23,7 @@ def has_monotonic_server_reads(test: Test) -> bool:
     return test.fresh or test.options.reads != "default"
 
 
-def list_monotonic_servers(test: Test) -> Sequence[str]:
+def list_servers_with_monotonic_reads(test: Test) -> Sequence[str]:
     """Return the servers whose reads must never go back in time, for a checker's `nodes` argument.
 
     If there are none, return `("",)`, because a checker takes an empty sequence to mean all nodes.

@@ -79,7 +79,7 @@ class BankClient:
                 raise Refused(f"{source} has but {balances[source]}")
             return {source: balances[source] - amount, target: balances[target] + amount}
 
-        await self._client.change((source, target), compute_new_balances)
+        await self._client.read_modify_write((source, target), compute_new_balances)
 
 
 def _fill_in_initial_balances(found: Mapping[str, Any]) -> dict[str, int]:

@@ -39,14 +39,14 @@ class Events(Workload):
 
     def recovery_seconds(self, test: Test) -> float:
         # Long enough for all nodes to rejoin, for a new event to spread, and for clients to read it.
-        return _get_rejoin_seconds(test) + _get_dissemination_bound(test)[0] + 2.0
+        return _get_recovery_bound_seconds(test) + _get_dissemination_bound(test)[0] + 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return EventsClient(await test.kv(cluster, node, "fire", "events"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Rumours(
-            *_get_dissemination_bound(test), test.nodes, _get_rejoin_seconds(test)
+            *_get_dissemination_bound(test), test.nodes, _get_recovery_bound_seconds(test)
         ), *build_common_checkers(test)
 
 
@@ -69,7 +69,7 @@ class EventsClient:
         await self._kv.close()
 
 
-def _get_rejoin_seconds(test: Test) -> float:
+def _get_recovery_bound_seconds(test: Test) -> float:
     return test.system.recovery_bound(test.options)
 
 

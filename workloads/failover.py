@@ -40,7 +40,7 @@ class FailoverWorkload(Workload):
     rate = 20.0
 
     def generator(self, test: Test) -> Source:
-        owners = dict(_find_registering_threads(test))
+        owners = dict(_choose_registration_thread_per_datacenter(test))
         lost = test.random("failover").choice(sorted(owners))
         back_ns = nanoseconds(test.time_limit + BACK_SECONDS)
         changes = [
@@ -48,7 +48,7 @@ class FailoverWorkload(Workload):
                 partial(eq, owner),
                 _schedule_service_outage(datacenter, back_ns)
                 if datacenter == lost
-                else _register_until_ok(datacenter),
+                else _build_registration_retry_generator(datacenter),
             )
             for datacenter, owner in owners.items()
         ]
@@ -92,7 +92,7 @@ class FailoverClient(ServicesClient):
         return await super().invoke(operation)
 
 
-def _find_registering_threads(test: Test) -> Iterator[tuple[str, int]]:
+def _choose_registration_thread_per_datacenter(test: Test) -> Iterator[tuple[str, int]]:
     """Yield each datacenter's name with the client thread that registers the service there.
 
     That is the first thread that connects to the datacenter's last node.
@@ -104,18 +104,18 @@ def _find_registering_threads(test: Test) -> Iterator[tuple[str, int]]:
         yield test.options.datacenter(one.nodes[-1]), threads[0]
 
 
-def _register_until_ok(datacenter: str, at_ns: int = 0) -> Generator:
+def _build_registration_retry_generator(datacenter: str, at_ns: int = 0) -> Generator:
     """Return a generator that retries the registration of a service instance until it succeeds.
 
     Each attempt uses a new instance name, because an earlier attempt with an unknown outcome may have taken
     effect.
     """
 
-    def build_register_operation(context: Context) -> Operation:
+    def build_service_registration(context: Context) -> Operation:
         time = max(context.time, at_ns)
         return Operation("register", f"{datacenter}-{time}", SERVICE, time=time)
 
-    return gen.until_ok(build_register_operation)
+    return gen.until_ok(build_service_registration)
 
 
 def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:
@@ -123,5 +123,5 @@ def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:
     return (
         Operation("register", first, SERVICE),
         gen.until_ok(gen.repeat(Operation("deregister", first, SERVICE, time=LOST_NS))),
-        _register_until_ok(datacenter, back_ns),
+        _build_registration_retry_generator(datacenter, back_ns),
     )

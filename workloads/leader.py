@@ -56,11 +56,11 @@ class Leader(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
-        return locks if test.fresh else _StaleReadLockChecker(locks), *build_common_checkers(test)
+        return locks if test.fresh else _LockCheckerAllowingStaleReads(locks), *build_common_checkers(test)
 
 
 @dataclass(frozen=True, slots=True)
-class _StaleReadLockChecker:
+class _LockCheckerAllowingStaleReads:
     """A wrapper around the `Locks` checker for runs with stale reads, in which a client may observe an
     earlier leader.
 

@@ -229,7 +229,9 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         thread, epoch = process % context.concurrency, context.time // gen.nanoseconds(EPOCH_SECONDS)
         place = (thread + epoch * self.rotates) % context.concurrency
         if 2 * place < context.concurrency:
-            operation, burst = self._draw_store_operation(context, self.mixes[epoch % len(self.mixes)])
+            operation, burst = self._draw_read_write_or_compaction(
+                context, self.mixes[epoch % len(self.mixes)]
+            )
             following = replace(self, writes=self.writes + 1, burst=burst)
         else:
             operation, watcher = self._draw_watch_operation(context.random, self.watchers[thread])
@@ -247,12 +249,12 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         is_late = event.type != "info" and not context.is_free(event.process)
         if event.f not in ("watch", "poll") or is_late or thread >= len(self.watchers):
             return self
-        return self._copy_with_watcher(thread, _advance_watcher(self.watchers[thread], event))
+        return self._copy_with_watcher(thread, _compute_next_watcher_state(self.watchers[thread], event))
 
     def _copy_with_watcher(self, thread: int, watcher: WatcherState) -> RevisionGenerator:
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
-    def _draw_store_operation(
+    def _draw_read_write_or_compaction(
         self, context: Context, mix: OperationMix
     ) -> tuple[Operation, WriteBurstState | None]:
         """Return the next write, read or compaction, and the updated burst state (None if the run does not
@@ -330,7 +332,7 @@ def _draw_operation_mix(random: Random) -> OperationMix:
     return OperationMix(shares, random.choice(DELETE_SHARES))
 
 
-def _advance_watcher(watcher: WatcherState, event: Op) -> WatcherState:
+def _compute_next_watcher_state(watcher: WatcherState, event: Op) -> WatcherState:
     """Return a copy of `watcher` that is updated for `event`, the completion of a watch or poll operation.
 
     This updates the revision from which to resume, and the number of polls left.

@@ -24,7 +24,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._freshness import has_fresh_reads, list_monotonic_servers
+from splitbrain.workloads._freshness import has_fresh_reads, list_servers_with_monotonic_reads
 
 SERVICES = ("web", "db", "batch")
 """The services' names. The last has at most one instance, from one client, so it disappears entirely at
@@ -77,7 +77,7 @@ class Services(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         fresh = has_fresh_reads(test)
-        indexes: Checker = Indexes(fresh=fresh, nodes=list_monotonic_servers(test), required=False)
+        indexes: Checker = Indexes(fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False)
         if test.promise is not None and test.promise.model == "eventual":  # its indexes have no order
             indexes = Hoped(Indexes(required=False))
         return (

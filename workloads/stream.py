@@ -55,7 +55,9 @@ class Stream(Workload):
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(
-            FinalPhaseGenerator(readers=1 if "consumed" in _split_promised_model(test) else len(test.nodes))
+            FinalPhaseGenerator(
+                readers=1 if "consumed" in _list_promised_guarantees(test) else len(test.nodes)
+            )
         )
 
     def probe(self) -> Operation:
@@ -69,12 +71,12 @@ class Stream(Workload):
         return StreamClient(await connect(), connect)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        model = _split_promised_model(test)
+        model = _list_promised_guarantees(test)
         contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
         return contents, Publishers(), *build_common_checkers(test)
 
 
-def _split_promised_model(test: Test) -> list[str]:
+def _list_promised_guarantees(test: Test) -> list[str]:
     return ((test.promise and test.promise.model) or "exactly-once").split(",")
 
 
@@ -185,7 +187,7 @@ class StreamClient:
                     await _publish_and_list_acknowledged(self._client, operation.value, WAIT_SECONDS)
                 )
             case "flush":
-                return await self._probe_connection(*operation.value)
+                return await self._check_connection_for_stall(*operation.value)
             case "exists":
                 try:
                     return await self._client.has_stream()
@@ -204,7 +206,7 @@ class StreamClient:
         self._is_reading = not is_last
         return {"first": is_first, "last": is_last, "records": [list(one) for one in records]}
 
-    async def _probe_connection(self, first: str, control: str, last: str) -> dict[str, Any]:
+    async def _check_connection_for_stall(self, first: str, control: str, last: str) -> dict[str, Any]:
         """Test whether this client's connection still gets acknowledgements, by publishing the message
         `first`.
 

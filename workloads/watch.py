@@ -22,7 +22,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._freshness import has_fresh_reads, list_monotonic_servers
+from splitbrain.workloads._freshness import has_fresh_reads, list_servers_with_monotonic_reads
 
 WAIT = 2.0
 """Seconds that a watch waits for a change."""
@@ -57,7 +57,9 @@ class Watch(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         bound = test.system.recovery_bound(test.options)
         return (
-            WatchChecker(WAKE, bound, fresh=has_fresh_reads(test), nodes=list_monotonic_servers(test)),
+            WatchChecker(
+                WAKE, bound, fresh=has_fresh_reads(test), nodes=list_servers_with_monotonic_reads(test)
+            ),
             Availability(bound),
             Stats(),
             Performance(),
@@ -98,13 +100,13 @@ class WatchGenerator(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         # Prefer watchers: the writers are fast, and would starve them.
-        some = context.narrow(_get_watcher_mask(context)).some_free_process()
+        some = context.narrow(_compute_watcher_thread_mask(context)).some_free_process()
         if some is None:
             some = context.some_free_process()
         if not isinstance(some, int):
             return PENDING
         thread = some % context.concurrency
-        if context.bit(thread) & _get_watcher_mask(context):
+        if context.bit(thread) & _compute_watcher_thread_mask(context):
             asked = {"index": self.seen[thread], "wait": WAIT}
             return Operation("watch", asked, f"w{thread % len(PACES)}", some, context.time), self
         value, seldom = self.values + 1, len(PACES) - 1
@@ -126,7 +128,7 @@ class WatchGenerator(msgspec.Struct, frozen=True):
         return WatchGenerator(all_seen, self.values, self.again)
 
 
-def _get_watcher_mask(context: Context) -> int:
+def _compute_watcher_thread_mask(context: Context) -> int:
     """Return the bit mask of the threads that watch keys, which are the upper half of the client threads."""
     half = context.concurrency // 2
     return context.client_mask >> half << half

@@ -257,9 +257,9 @@ def list_injected_faults(history: History) -> list[Fault]:
         verb, _, kind = begun.f.partition("-")
         for other, number in list(lasting.items()):
             if other == kind:
-                found[lasting.pop(other)] = _end_fault_at(found[number], begun, completed)
+                found[lasting.pop(other)] = _copy_fault_with_end_time(found[number], begun, completed)
             elif condition is not None and not _is_fault_still_active(found[number], condition):
-                found[lasting.pop(other)] = _end_fault_at(found[number], begun, None)
+                found[lasting.pop(other)] = _copy_fault_with_end_time(found[number], begun, None)
         if completed is None or completed.error is not None:
             continue
         if verb == "start":
@@ -269,7 +269,7 @@ def list_injected_faults(history: History) -> list[Fault]:
             )
         else:
             leaders += _read_leader_changes(completed.value)
-    return [replace(one, leaders=_select_leader_changes(leaders, one)) for one in found]
+    return [replace(one, leaders=_list_leader_changes_during_fault(leaders, one)) for one in found]
 
 
 def find_election_kills(history: History) -> Iterator[Fault]:
@@ -322,7 +322,7 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
                 yield round(seconds * 1e9), node
 
 
-def _end_fault_at(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
+def _copy_fault_with_end_time(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
     """Return a copy of `fault` that ends at the time of `begun`, the invocation of the operation that stopped
     it.
 
@@ -349,7 +349,7 @@ def _is_fault_still_active(fault: Fault, condition: Condition) -> bool:
     return not fault.nodes.isdisjoint(condition.paused if effects.pauses else condition.dead)
 
 
-def _select_leader_changes(
+def _list_leader_changes_during_fault(
     leaders: Iterable[tuple[int, str | None]], fault: Fault
 ) -> tuple[tuple[int, str | None], ...]:
     """Return the (time, leader) pairs that fall within the fault, without those that repeat the previous

@@ -121,7 +121,7 @@ def find_value_error(f: str, value: Any, nodes: Collection[str]) -> str | None:
                 return str(error)
             return None
         case _ClockSkewValue():
-            return _find_unknown_node(order.clocks, nodes) or _find_constructor_error(
+            return _find_unknown_node(order.clocks, nodes) or _find_error_by_constructing(
                 Skew, order.clocks.values()
             )
         case _CrashPointValue() if order.leader is not None and order.absence is None:
@@ -133,7 +133,9 @@ def find_value_error(f: str, value: Any, nodes: Collection[str]) -> str | None:
     raise AssertionError(order)
 
 
-def _find_constructor_error(kind: Callable[..., object], values: Iterable[Mapping[str, Any]]) -> str | None:
+def _find_error_by_constructing(
+    kind: Callable[..., object], values: Iterable[Mapping[str, Any]]
+) -> str | None:
     for fields in values:
         try:
             kind(**fields)

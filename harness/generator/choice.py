@@ -22,7 +22,7 @@ from splitbrain.harness.generator.core import (
     Step,
     Thread,
     lift,
-    replace_at,
+    replace_generator_at,
     update_all,
 )
 from splitbrain.harness.history import NEMESIS, Op
@@ -32,7 +32,7 @@ from splitbrain.harness.history import NEMESIS, Op
 class _EarliestStepSelector:
     """A helper that picks, from several generators' next operations, the one with the earliest time.
 
-    Ties are broken at random, in proportion to the weights passed to `consider_step`.
+    Ties are broken at random, in proportion to the weights passed to `keep_step_if_earliest`.
     """
 
     __slots__ = ("context", "pending", "step", "weight", "which")
@@ -44,7 +44,7 @@ class _EarliestStepSelector:
         self.which: Any = None
         self.weight = 0
 
-    def consider_step(self, step: Step, which: Any, weight: int = 1) -> None:
+    def keep_step_if_earliest(self, step: Step, which: Any, weight: int = 1) -> None:
         if step is None:
             return
         if isinstance(step, Pending):
@@ -73,11 +73,13 @@ class _AnyOfGenerator(msgspec.Struct, frozen=True):
             step = source.op(context)
             if step is None and self.ends == "first":
                 return None
-            soonest.consider_step(step, index)
+            soonest.keep_step_if_earliest(step, index)
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
-        return operation, _AnyOfGenerator(replace_at(self.sources, soonest.which, source), self.ends)
+        return operation, _AnyOfGenerator(
+            replace_generator_at(self.sources, soonest.which, source), self.ends
+        )
 
     def update(self, context: Context, event: Op) -> Generator:
         sources = update_all(self.sources, context, event)
@@ -107,7 +109,7 @@ class _MixGenerator(msgspec.Struct, frozen=True):
                 index = (first + offset) % count
                 step = sources[index].op(context)
                 if isinstance(step, tuple):
-                    rest = replace_at(sources, index, step[1])
+                    rest = replace_generator_at(sources, index, step[1])
                     return step[0], self if rest is self.sources else _MixGenerator(rest)
                 if step is None:
                     ended = index
@@ -137,7 +139,7 @@ class _FlipFlopGenerator(msgspec.Struct, frozen=True):
         step = self.sources[self.turn].op(context)
         if not isinstance(step, tuple):
             return step
-        sources = replace_at(self.sources, self.turn, step[1])
+        sources = replace_generator_at(self.sources, self.turn, step[1])
         return step[0], _FlipFlopGenerator(sources, (self.turn + 1) % len(sources))
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -154,7 +156,7 @@ def flip_flop(first: Source, second: Source) -> Generator:
 # --- Choosing threads --------------------------------------------------------------------------------
 
 
-def _select_threads(predicate: Callable[[Thread], bool], concurrency: int, threads: int) -> int:
+def _filter_thread_mask(predicate: Callable[[Thread], bool], concurrency: int, threads: int) -> int:
     """Return a bit mask of the threads that are in the bit mask `threads` and satisfy the predicate."""
     names = [*range(concurrency), NEMESIS]
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
@@ -185,7 +187,7 @@ def on_threads(predicate: Callable[[Thread], bool], source: Source) -> Generator
     The predicate must be pure, because its results are cached.
     """
     # The cache belongs to the generator. A global one would keep alive all that a predicate refers to.
-    return _ThreadRestrictedGenerator(lift(source), cache(partial(_select_threads, predicate)))
+    return _ThreadRestrictedGenerator(lift(source), cache(partial(_filter_thread_mask, predicate)))
 
 
 def _is_client(thread: Thread) -> bool:
@@ -221,7 +223,7 @@ class _PerThreadGenerator(msgspec.Struct, frozen=True):
         for name in context.names(context.free):
             bit = context.bit(name)
             owner = name if self.by == "thread" else context.processes[bit.bit_length() - 1]
-            soonest.consider_step(self.copies.get(owner, self.fresh).op(context.narrow(bit)), owner)
+            soonest.keep_step_if_earliest(self.copies.get(owner, self.fresh).op(context.narrow(bit)), owner)
         if soonest.step is not None:
             operation, source = soonest.step
             return operation, _PerThreadGenerator(self.fresh, self.by, {**self.copies, soonest.which: source})
@@ -265,12 +267,12 @@ class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
         soonest = _EarliestStepSelector(context)
         for index, (mask, source) in enumerate(zip(masks, self.sources, strict=True)):
             if mask:
-                soonest.consider_step(source.op(context.narrow(mask)), index, mask.bit_count())
+                soonest.keep_step_if_earliest(source.op(context.narrow(mask)), index, mask.bit_count())
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
         return operation, _ReservedThreadsGenerator(
-            self.counts, replace_at(self.sources, soonest.which, source), context.threads, masks
+            self.counts, replace_generator_at(self.sources, soonest.which, source), context.threads, masks
         )
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -278,7 +280,9 @@ class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
         for index, mask in enumerate(self._compute_thread_masks(context)):
             if mask & bit:
                 source = self.sources[index].update(context.narrow(mask), event)
-                return msgspec.structs.replace(self, sources=replace_at(self.sources, index, source))
+                return msgspec.structs.replace(
+                    self, sources=replace_generator_at(self.sources, index, source)
+                )
         return self
 
     def _compute_thread_masks(self, context: Context) -> tuple[int, ...]:

@@ -278,14 +278,14 @@ def on_update(function: Callable[[Generator, Context, Op], Source], source: Sour
     return _UpdateHookGenerator(lift(source), function)
 
 
-class _OwnRandomStreamGenerator(GeneratorWrapper, frozen=True):
+class _IndependentlySeededGenerator(GeneratorWrapper, frozen=True):
     name: str
     position: int
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context.using(context.streams.at(self.name, self.position)))
         return (
-            (step[0], _OwnRandomStreamGenerator(step[1], self.name, self.position + 1))
+            (step[0], _IndependentlySeededGenerator(step[1], self.name, self.position + 1))
             if isinstance(step, tuple)
             else step
         )
@@ -297,7 +297,7 @@ def keyed(name: str, source: Source) -> Generator:
     The numbers for its n-th operation depend only on the seed, `name` and n. Other generators cannot change
     them, and neither can operations that were generated but then discarded.
     """
-    return _OwnRandomStreamGenerator(lift(source), name, 0)
+    return _IndependentlySeededGenerator(lift(source), name, 0)
 
 
 # --- Debugging ---------------------------------------------------------------------------------------

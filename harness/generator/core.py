@@ -292,7 +292,7 @@ def lift(source: Source) -> Generator:
     if isinstance(source, str | bytes | dict):
         raise GeneratorError(f"{source!r} is not a generator: write Operation(f, value) for an operation")
     if isinstance(source, Iterable):
-        return IterableGenerator(LazyCell.from_iterator(iter(source)), None)
+        return IterableGenerator(LazyListNode.from_iterator(iter(source)), None)
     if callable(source):
         return FunctionGenerator(source, _has_context_parameter(source), None)
     raise GeneratorError(f"{source!r} is not a generator, Operation, iterable, function or None")
@@ -342,7 +342,7 @@ class Once(msgspec.Struct, frozen=True):
         return self
 
 
-class LazyCell:
+class LazyListNode:
     """A node of a lazy linked list over an iterator.
 
     The list can be read repeatedly, unlike the iterator. Cells that no generator refers to are freed.
@@ -353,21 +353,21 @@ class LazyCell:
     def __init__(self, element: Any, source: Iterator[Any]) -> None:
         self.element = element
         self._source: Iterator[Any] | None = source
-        self._rest: LazyCell | None = None
+        self._rest: LazyListNode | None = None
 
     @property
-    def rest(self) -> LazyCell | None:
+    def rest(self) -> LazyListNode | None:
         """The next cell; None after the last element."""
         if self._source is not None:
-            self._rest = LazyCell.from_iterator(self._source)
+            self._rest = LazyListNode.from_iterator(self._source)
             self._source = None
         return self._rest
 
     @staticmethod
-    def from_iterator(source: Iterator[Any]) -> LazyCell | None:
+    def from_iterator(source: Iterator[Any]) -> LazyListNode | None:
         """Return a cell with the iterator's next element, or None if the iterator is exhausted."""
         try:
-            return LazyCell(next(source), source)
+            return LazyListNode(next(source), source)
         except StopIteration:
             return None
 
@@ -375,7 +375,7 @@ class LazyCell:
 class IterableGenerator(msgspec.Struct, frozen=True):
     """A generator that emits each source of an iterable in turn. Only the current source receives events."""
 
-    cell: LazyCell | None
+    cell: LazyListNode | None
     current: Generator | None
     """The generator of the cell's element, once it has started."""
 
@@ -467,7 +467,9 @@ class GeneratorWrapper(msgspec.Struct, frozen=True):
         return self if source is self.source else msgspec.structs.replace(self, source=source)
 
 
-def replace_at(sources: tuple[Generator, ...], index: int, source: Generator) -> tuple[Generator, ...]:
+def replace_generator_at(
+    sources: tuple[Generator, ...], index: int, source: Generator
+) -> tuple[Generator, ...]:
     """Return the tuple with the element at `index` replaced; the same tuple if nothing changes."""
     if sources[index] is source:
         return sources
@@ -482,5 +484,5 @@ def update_all(sources: tuple[Generator, ...], context: Context, event: Op) -> t
     for index, source in enumerate(sources):
         updated = source.update(context, event)
         if updated is not source:
-            sources = replace_at(sources, index, updated)
+            sources = replace_generator_at(sources, index, updated)
     return sources

@@ -145,13 +145,13 @@ def imperfect(
     """
     outcomes: dict[int | str, itertools.cycle[OpType]] = {}
 
-    def complete(invocation: Op) -> Op:
+    def complete_with_next_outcome(invocation: Op) -> Op:
         process = invocation.process
         thread = process if isinstance(process, str) else process % concurrency
         cycle = outcomes.setdefault(thread, itertools.cycle(("fail", "info", "ok")))
         return _make_completion(invocation, latency, next(cycle))
 
-    return simulate(source, complete, concurrency=concurrency, seed=seed, limit=limit)
+    return simulate(source, complete_with_next_outcome, concurrency=concurrency, seed=seed, limit=limit)
 
 
 def filter_invocations(events: Iterable[Op]) -> list[Op]:

@@ -18,7 +18,7 @@ from splitbrain.harness.generator.core import (
     Source,
     Step,
     lift,
-    replace_at,
+    replace_generator_at,
     update_all,
 )
 from splitbrain.harness.history import Op
@@ -138,7 +138,7 @@ class _TimedRotationGenerator(msgspec.Struct, frozen=True):
             assert step[0].time is not None
             if step[0].time < window_end:
                 return step[0], _TimedRotationGenerator(
-                    self.durations, replace_at(self.sources, current, step[1]), start
+                    self.durations, replace_generator_at(self.sources, current, step[1]), start
                 )
             time = window_end
         return PENDING

@@ -23,8 +23,8 @@ from splitbrain.harness.systems.proconsul import (
     HTTP_PORT,
     SLACK,
     Proconsul,
-    compute_detection_bounds,
-    compute_leaderless_seconds,
+    compute_failure_detection_bounds,
+    compute_max_leaderless_seconds,
 )
 from splitbrain.harness.worlds import Cluster
 
@@ -67,13 +67,13 @@ KNOWN: Sequence[KnownResult] = (
 )
 
 
-class _RealConsulKV(ConsulKV):
+class _HashiCorpConsulKV(ConsulKV):
     """A client for HashiCorp's Consul, as opposed to proconsul. It relies only on behaviour that Consul
     guarantees."""
 
     resends = True
 
-    async def _create_leader_session(self, seconds: float) -> str:
+    async def _create_election_session(self, seconds: float) -> str:
         # Consul checks a lock delay before it commits an acquire, and calls the delay "not bulletproof".
         return await self._create_ttl_only_session(seconds, {"LockDelay": "0s"})
 
@@ -110,7 +110,7 @@ class Consul(Proconsul):
 
     name = "consul"
     packages = ()
-    _kv_type = _RealConsulKV
+    _kv_type = _HashiCorpConsulKV
     search_space = SEARCH_SPACE
     operations = ("reload", "snapshot")
 
@@ -170,7 +170,7 @@ class Consul(Proconsul):
         Detection takes as long as in proconsul. Convergence depends on Serf's default interval for
         reconnecting.
         """
-        probing, suspicion = compute_detection_bounds(len(options.nodes) // options.datacenters)
+        probing, suspicion = compute_failure_detection_bounds(len(options.nodes) // options.datacenters)
         detect = probing + suspicion + SLACK
         converge = RECONNECT_INTERVAL + TCP_TIMEOUT + suspicion + PUSH_PULL_INTERVAL + SLACK
         return MembershipBounds(
@@ -182,8 +182,8 @@ class Consul(Proconsul):
                 f"push/pull interval {PUSH_PULL_INTERVAL:g} s + {SLACK:g} s"
             ),
             spread=2 * PUSH_PULL_INTERVAL + SLACK,
-            discover=max(detect, converge, compute_leaderless_seconds(options)) + SYNC_INTERVAL + SLACK,
+            discover=max(detect, converge, compute_max_leaderless_seconds(options)) + SYNC_INTERVAL + SLACK,
         )
 
     def recovery_bound(self, options: Options) -> float:
-        return compute_leaderless_seconds(options) + RECONNECT_INTERVAL
+        return compute_max_leaderless_seconds(options) + RECONNECT_INTERVAL

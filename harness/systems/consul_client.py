@@ -94,7 +94,7 @@ class ConsulKV:
     async def watch(self, key: str, index: int, wait: float) -> Versioned:
         path = f"/v1/kv/{quote(key)}{self._query or '?'}"
         answer = await self._client.request("GET", path + _format_blocking_query(index, wait))
-        shown = _parse_index(answer)
+        shown = _parse_consul_index_header(answer)
         if answer.status == 404:
             return Versioned(None, shown)
         (entry,) = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
@@ -161,9 +161,9 @@ class ConsulKV:
     async def lead(self, name: str, seconds: float) -> int:
         if (term := await self._renew_session(name)) is not None:
             return term
-        session = await self._create_leader_session(seconds)
+        session = await self._create_election_session(seconds)
         if not await self._put_json(f"/v1/kv/{quote(name)}?acquire={session}", None):
-            await self._abandon_session(session)
+            await self._try_destroy_session(session)
             raise Refused("another one leads")
         self._leases[name] = session, 0  # keep the session even if the next read fails
         try:
@@ -214,7 +214,7 @@ class ConsulKV:
                 if await self._put_json(f"/v1/kv/{quote(name)}/.lock?cas={index}", [*holders, session]):
                     self._leases[name] = session, 0
                     return
-        await self._abandon_session(session)
+        await self._try_destroy_session(session)
         raise Refused("all places are taken")
 
     async def leave(self, name: str) -> None:
@@ -238,7 +238,7 @@ class ConsulKV:
         check_response(answer, resent=self.resends)
         return term
 
-    async def _create_leader_session(self, seconds: float) -> str:
+    async def _create_election_session(self, seconds: float) -> str:
         """Create a session for a leader election, and return its ID.
 
         For `seconds` after each renewal of the session, no other session can acquire the keys that it holds.
@@ -275,7 +275,7 @@ class ConsulKV:
         except Indeterminate as error:
             raise Refused(str(error)) from error
 
-    async def _abandon_session(self, session: str) -> None:
+    async def _try_destroy_session(self, session: str) -> None:
         """Try to destroy a session, and ignore errors: the session expires anyway when its TTL runs out."""
         try:
             with auxiliary():
@@ -312,7 +312,7 @@ class ConsulKV:
         answer = check_response(await self._client.request("GET", path + _format_blocking_query(index, wait)))
         found = msgspec.json.decode(answer.body)
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found]
-        return Versioned(names, _parse_index(answer))
+        return Versioned(names, _parse_consul_index_header(answer))
 
     async def nearest(self, service: str) -> tuple[str, list[str]]:
         path = f"/v1/query/{quote(service, safe='')}/execute"
@@ -398,7 +398,7 @@ def _format_blocking_query(index: int, wait: float) -> str:
     return f"&index={index}&wait={_format_duration(wait)}" if index else ""
 
 
-def _parse_index(answer: Answer) -> int:
+def _parse_consul_index_header(answer: Answer) -> int:
     return int(answer.headers.get("x-consul-index", 0))
 
 

@@ -29,7 +29,7 @@ from splitbrain.harness.systems.etcd_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
 
@@ -129,7 +129,7 @@ class Etcd(System):
     # Properties, because a subclass may not call this class's constructor.
 
     @cached_property
-    def _tokens(self) -> dict[str, dict[str, str]]:
+    def _auth_tokens(self) -> dict[str, dict[str, str]]:
         """The authentication tokens, by node and user."""
         return {}
 
@@ -139,7 +139,7 @@ class Etcd(System):
         return set()
 
     @cached_property
-    def _join_as_learner_choices(self) -> Iterator[bool]:
+    def _alternating_learner_flags(self) -> Iterator[bool]:
         """An iterator that alternates True and False, so that every other replacement joins as a learner."""
         return cycle((True, False))
 
@@ -169,7 +169,11 @@ class Etcd(System):
             "permissions": PERMISSIONS,
             **({} if options.reads == "stale" else {"leases": LEASES}),
         }
-        unless = (UNSYNCED,) if any(map(_is_fsync_disabled, list_configurations(options))) else ()
+        unless = (
+            (UNSYNCED,)
+            if any(map(_is_fsync_disabled, list_options_before_and_after_upgrade(options)))
+            else ()
+        )
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def missing(self, options: Options) -> str | None:
@@ -293,7 +297,7 @@ class Etcd(System):
                 await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
-            member = {"peerURLs": [url], "isLearner": next(self._join_as_learner_choices)}
+            member = {"peerURLs": [url], "isLearner": next(self._alternating_learner_flags)}
             while node not in await self._fetch_member_ids(cluster, others):
                 await self._try_membership_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:
@@ -331,7 +335,7 @@ class Etcd(System):
             await self._request_from_any_member(cluster, options.nodes, "cluster/member/list", {})
         )["members"]:
             if not member.get("isLearner"):
-                self._learners.discard(_find_node(cluster, member))
+                self._learners.discard(_find_member_node_name(cluster, member))
             elif leader := await self.leader(cluster, options):  # followers forward it without the token
                 await self._request_as_admin(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
 
@@ -404,7 +408,7 @@ class Etcd(System):
     async def _fetch_member_ids(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
         """Fetch etcd's member list from one of `nodes`, and return a mapping from node name to member ID."""
         listed = await self._request_from_any_member(cluster, nodes, "cluster/member/list", {})
-        return {_find_node(cluster, member): member["ID"] for member in listed["members"]}
+        return {_find_member_node_name(cluster, member): member["ID"] for member in listed["members"]}
 
     async def _request_from_any_member(
         self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
@@ -432,7 +436,7 @@ class Etcd(System):
         )
         try:
             async with asyncio.timeout(2):
-                return await (gateway.call if decoded else gateway.call_raw)(what, request)
+                return await (gateway.call if decoded else gateway.call_without_decoding)(what, request)
         finally:
             await gateway.close()
 
@@ -441,7 +445,7 @@ class Etcd(System):
 
         Return None if the harness did not start the cluster, because it then has no users to log in as.
         """
-        return None if isinstance(cluster, ClusterOfExistingNodes) else self._tokens.setdefault(node, {})
+        return None if isinstance(cluster, ClusterOfExistingNodes) else self._auth_tokens.setdefault(node, {})
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
         return self._open_client(cluster, node, serializable=options.reads == "stale")
@@ -491,7 +495,7 @@ class Etcd(System):
         return 15.0
 
 
-def _find_node(cluster: Cluster, member: Mapping[str, Any]) -> str:
+def _find_member_node_name(cluster: Cluster, member: Mapping[str, Any]) -> str:
     """Return the name of the node that an entry of etcd's member list describes.
 
     The entry is matched by its address, because a member that has never run has no name.

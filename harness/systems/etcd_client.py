@@ -133,7 +133,7 @@ class EtcdKV(EtcdPermissions):
 
     async def subscribe(self, key: str, is_prefix: bool, start: int | None) -> int:
         assert self._connect is not None, "this client was made without `connect`"
-        self._close_watch()
+        self._close_watch_stream()
         watch = self._watch = WatchStream(*await self._connect())
         keys = build_prefix_range(key) if is_prefix else {"key": encode_base64(key)}
         options = {"start_revision": start or 0, "progress_notify": True, "prev_kv": True}
@@ -144,10 +144,10 @@ class EtcdKV(EtcdPermissions):
         return _parse_revision(response)
 
     async def request_progress(self) -> None:
-        self._get_watch().send({"progress_request": {}})
+        self._require_watch_stream().send({"progress_request": {}})
 
     async def notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
-        watch = self._get_watch()
+        watch = self._require_watch_stream()
         try:
             async with asyncio.timeout(wait):
                 responses = [await watch.receive()]
@@ -157,12 +157,12 @@ class EtcdKV(EtcdPermissions):
             responses.append(await watch.receive())
         return [_parse_notification(response) for response in responses]
 
-    def _get_watch(self) -> WatchStream:
+    def _require_watch_stream(self) -> WatchStream:
         if self._watch is None:
             raise Refused(f"{NOT_SENT}: this client has no watch")
         return self._watch
 
-    def _close_watch(self) -> None:
+    def _close_watch_stream(self) -> None:
         if self._watch is not None:
             self._watch.close()
             self._watch = None
@@ -191,7 +191,9 @@ class EtcdKV(EtcdPermissions):
 
     async def renew_lease(self, lease: str) -> None:
         # The response is a stream. It may have an error, despite its status, before or after the result.
-        line = (await self._gateway.call_raw("lease/keepalive", {"ID": lease})).partition(b"\n")[0]
+        line = (await self._gateway.call_without_decoding("lease/keepalive", {"ID": lease})).partition(b"\n")[
+            0
+        ]
         result = msgspec.json.decode(line or b"{}").get("result")
         if result is None:
             raise Indeterminate(line.decode(errors="replace") or "the stream ended without a response")
@@ -242,7 +244,7 @@ class EtcdKV(EtcdPermissions):
         return _parse_versioned_values(await self._call("kv/range", request))
 
     async def close(self) -> None:
-        self._close_watch()
+        self._close_watch_stream()
         await self._gateway.close()
 
     async def _read_range(self, request: dict[str, Any]) -> dict[str, Any]:

@@ -49,9 +49,11 @@ class GatewayConnection:
 
     async def call(self, method: str, request: Any, user: str = ROOT) -> dict[str, Any]:
         """Send a request such as "kv/put", and return the decoded response."""
-        return msgspec.json.decode(await self.call_raw(method, request, user), type=dict[str, Any])
+        return msgspec.json.decode(
+            await self.call_without_decoding(method, request, user), type=dict[str, Any]
+        )
 
-    async def call_raw(self, method: str, request: Any, user: str = ROOT) -> bytes:
+    async def call_without_decoding(self, method: str, request: Any, user: str = ROOT) -> bytes:
         """Send a request, and return the body of the response. Raises Refused or Indeterminate."""
         for _ in range(_LOGINS_MAX):
             token = (self._tokens or {}).get(user)

@@ -52,7 +52,7 @@ class WatchStream:
         line = bytes(self._body[:end])
         del self._body[:end]
         try:
-            return msgspec.json.decode(line, type=_ResultLine).result
+            return msgspec.json.decode(line, type=_WatchResultLine).result
         except msgspec.DecodeError as error:
             raise Refused(f"the watch has ended: {line.decode(errors='replace').strip()}") from error
 
@@ -79,7 +79,7 @@ class WatchStream:
         self._is_complete = True
 
 
-class _ResultLine(msgspec.Struct):
+class _WatchResultLine(msgspec.Struct):
     """One JSON line of the watch stream that holds a result, as opposed to an error."""
 
     result: dict[str, Any]

@@ -58,7 +58,7 @@ class KeyPrefixClient:
 
     def __init__(self, prefix: str, client: Any) -> None:
         self._client = client
-        below = _MultiKeyPrefixWrapper(prefix, client)
+        below = _KeyPrefixingMethods(prefix, client)
         for name in _SINGLE_KEY_METHODS:
             if hasattr(client, name):
                 setattr(self, name, _prefix_first_argument(prefix, getattr(client, name)))
@@ -79,7 +79,7 @@ def _prefix_first_argument(
     return call_with_prefix
 
 
-class _MultiKeyPrefixWrapper:
+class _KeyPrefixingMethods:
     def __init__(self, prefix: str, client: Any) -> None:
         self._prefix = prefix
         self._client = client

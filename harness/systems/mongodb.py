@@ -22,7 +22,7 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, mong
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.mongodb_settings import get_setting
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
 from splitbrain.harness.worlds import Cluster, SetupError
 
 LINEARIZABLE = Promise(
@@ -99,7 +99,7 @@ class MongoDB(System):
     def missing(self, options: Options) -> str | None:
         if wrong := mongodb_settings.find_setting_error(options):
             return wrong
-        for one in list_configurations(options):
+        for one in list_options_before_and_after_upgrade(options):
             for program in (_get_mongod_command(one)[0], *[_get_mongos_path(one)] * _is_sharded(one)):
                 if shutil.which(program) is None:
                     return f"{program} is not installed: conda-forge's package mongodb has it"
@@ -208,7 +208,7 @@ class MongoDB(System):
         A refusal or timeout is raised only if the operation fails on all of those processes.
         """
 
-        async def operate_on_replica_set(one: ReplicaSet) -> None:
+        async def run_maintenance_on_replica_set(one: ReplicaSet) -> None:
             match operation:
                 case "step-down":
                     await _run_command(
@@ -223,7 +223,7 @@ class MongoDB(System):
                     await _run_command(cluster, node, one.port, {"fsync": 1})
 
         outcomes = await asyncio.gather(
-            *map(operate_on_replica_set, _list_replica_sets(options)), return_exceptions=True
+            *map(run_maintenance_on_replica_set, _list_replica_sets(options)), return_exceptions=True
         )
         for outcome in outcomes:
             if outcome is not None and (None not in outcomes or not isinstance(outcome, _FAILURES)):
@@ -259,7 +259,7 @@ class MongoDB(System):
         copy = {}
         for one in _list_replica_sets(options):
             if one.role != "configsvr":
-                for document in await _call_administrator(cluster, node, one.port, "read_documents"):
+                for document in await _call_admin_method(cluster, node, one.port, "read_documents"):
                     version = document.get("writes", 0)
                     copy[f"{one.name}/{document['_id']}"] = Versioned(document["value"], version)
         return copy
@@ -318,18 +318,18 @@ def _list_replica_sets(options: Options) -> Sequence[ReplicaSet]:
     return [*shards, ReplicaSet("configs", PORT + 1, "configsvr")]
 
 
-async def _call_administrator(
+async def _call_admin_method(
     cluster: Cluster, node: str, port: int, method: str, *arguments: Any, timeout: float = 10.0
 ) -> Any:
-    """Connect an `Administrator` to the MongoDB process at this node and port, call its `method`, and return
+    """Connect a `MongoAdminClient` to the process at this node and port, call its `method`, and return
     the result.
 
     Raises one of the exceptions in `_FAILURES` if the call fails or times out.
     """
-    from splitbrain.harness.systems.mongodb_client import Administrator  # its library may be missing
+    from splitbrain.harness.systems.mongodb_client import MongoAdminClient  # its library may be missing
 
     async with asyncio.timeout(timeout):
-        administrator = await cluster.client(Administrator, cluster.address(node), port, at=node)
+        administrator = await cluster.client(MongoAdminClient, cluster.address(node), port, at=node)
         try:
             return await getattr(administrator, method)(*arguments)
         finally:
@@ -345,7 +345,7 @@ async def _run_command(
     database: str = "admin",
     timeout: float = 10.0,
 ) -> Any:
-    return await _call_administrator(cluster, node, port, "run_command", database, command, timeout=timeout)
+    return await _call_admin_method(cluster, node, port, "run_command", database, command, timeout=timeout)
 
 
 async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:

@@ -124,7 +124,7 @@ class MongoKV:
             self._writes.update_one({"_id": key}, change, upsert=True, session=self._session)
 
 
-class Administrator:
+class MongoAdminClient:
     """A direct connection to one MongoDB process, which the adapter uses for administrative commands."""
 
     def __init__(self, address: str, port: int) -> None:

@@ -20,9 +20,9 @@ from typing import Any
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.settings import (
+    find_forbidden_upgrade_change,
     find_invalid_setting,
-    find_unchangeable_setting,
-    list_configurations,
+    list_options_before_and_after_upgrade,
 )
 
 OWN = {
@@ -104,7 +104,11 @@ def is_journaled(options: Options) -> bool:
     """Return whether MongoDB acknowledges a write with write concern `majority` only after a majority has it
     on disk."""
     is_waited_for = build_replica_set_config(options).get("writeConcernMajorityJournalDefault", True)
-    words = [word for one in list_configurations(options) for word in (*(one.agent or ()), *build_flags(one))]
+    words = [
+        word
+        for one in list_options_before_and_after_upgrade(options)
+        for word in (*(one.agent or ()), *build_flags(one))
+    ]
     return bool(is_waited_for) and "--nojournal" not in words
 
 
@@ -119,7 +123,7 @@ def find_setting_error(options: Options) -> str | None:
     if concern.isdigit() and int(concern) > len(options.nodes):
         return f"--setting=write_concern={concern}: there are only {len(options.nodes)} nodes"
     of_config = [name for name in options.upgraded().extra or {} if name.startswith(_CONFIG)]
-    return find_invalid_setting(options, OWN) or find_unchangeable_setting(options, [*OWN, *of_config])
+    return find_invalid_setting(options, OWN) or find_forbidden_upgrade_change(options, [*OWN, *of_config])
 
 
 def find_flag_error(program: Sequence[str], options: Options) -> str | None:

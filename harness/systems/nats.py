@@ -85,14 +85,16 @@ class Nats(System):
         """The operations in progress. Two changes of replicas at once could remove a majority."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        unless = () if nats_settings.is_always_synced(options) else (UNSYNCED,)
+        unless = () if nats_settings.is_every_write_fsynced(options) else (UNSYNCED,)
         keys = "Writes are linearizable; reads may be stale"
         queue = "An acknowledged message has been persisted, and is delivered at least once"
         stream = "An acknowledged message has been persisted, once and in one global order"
         return {
             "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
             "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
-            "stream": Promise(stream, STORAGE, unless=unless, given=nats_settings.is_log_durable(options)),
+            "stream": Promise(
+                stream, STORAGE, unless=unless, given=nats_settings.is_log_stream_durable(options)
+            ),
         }
 
     def missing(self, options: Options) -> str | None:
@@ -151,7 +153,7 @@ class Nats(System):
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Return whether each server has caught up with all of its streams."""
-        return await NatsAdmin(cluster, options).are_healthy(options.nodes)
+        return await NatsAdmin(cluster, options).are_nodes_healthy(options.nodes)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
@@ -177,7 +179,7 @@ class Nats(System):
             raise Refused(f"another {task[1]} is under way")
         self._under_way.add(task)
         try:
-            await NatsAdmin(cluster, options).operate(node, operation)
+            await NatsAdmin(cluster, options).run_maintenance(node, operation)
         finally:
             self._under_way.discard(task)
 
@@ -192,7 +194,7 @@ class Nats(System):
         ).can_lose_a_server()
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        return await NatsAdmin(cluster, options).hand_over(node)
+        return await NatsAdmin(cluster, options).transfer_leadership_to(node)
 
     # --- Replicated
 
@@ -203,5 +205,5 @@ class Nats(System):
         """Return the size of each stream, with its last sequence number as the version."""
         from splitbrain.harness.history import Versioned
 
-        sizes = await NatsAdmin(cluster, options).measure_streams(node)
+        sizes = await NatsAdmin(cluster, options).fetch_stream_sizes(node)
         return {stream: Versioned(*size) for stream, size in sizes.items()}

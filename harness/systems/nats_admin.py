@@ -82,7 +82,7 @@ class NatsAdmin:
         except FileNotFoundError:
             return node
 
-    async def are_healthy(self, nodes: Iterable[str]) -> bool:
+    async def are_nodes_healthy(self, nodes: Iterable[str]) -> bool:
         responses = await asyncio.gather(
             *(fetch_monitoring_data(self.cluster, node, "/healthz") for node in nodes)
         )
@@ -94,7 +94,7 @@ class NatsAdmin:
         named = [view[stream].leader for view in views.values() if stream in view and view[stream].leader]
         return max(named, key=named.count) if named else None
 
-    async def measure_streams(self, node: str) -> dict[str, tuple[str | None, int]]:
+    async def fetch_stream_sizes(self, node: str) -> dict[str, tuple[str | None, int]]:
         """Return, by stream name, the size (as text) and the last sequence number of the node's replica of
         each stream.
 
@@ -123,7 +123,7 @@ class NatsAdmin:
         are_redundant = all(
             _has_redundant_replicas(_find_leader_replica(views, stream)) for stream in streams
         )
-        return are_redundant and await self.are_healthy(self.options.nodes)
+        return are_redundant and await self.are_nodes_healthy(self.options.nodes)
 
     async def _fetch_replicas(self) -> dict[str, dict[str, StreamReplica]]:
         """Return the replicas of each server that responds, by node and stream."""
@@ -144,13 +144,13 @@ class NatsAdmin:
 
     # --- Operations
 
-    async def operate(self, node: str, operation: str) -> None:
+    async def run_maintenance(self, node: str, operation: str) -> None:
         """Perform a maintenance operation, one of `OPERATIONS`, by sending its requests to the node."""
         if operation in MOVES:
             await (
                 self._relocate_replica(node)
                 if operation == "peer-removal"
-                else self._rescale_stream_and_restore(node)
+                else self._change_and_restore_replica_count(node)
             )
             return
         stream = _find_stream_in_use(await self._fetch_replicas())
@@ -168,14 +168,14 @@ class NatsAdmin:
                     server = (await fetch_monitoring_data(self.cluster, node, "/varz"))["server_id"]
                     await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
 
-    async def hand_over(self, node: str) -> bool:
+    async def transfer_leadership_to(self, node: str) -> bool:
         """Try to make the node the leader of the stream in use, and return whether it is.
 
         Older servers cannot be told which successor to prefer, so each leader is made to step down until the
         node is elected.
         """
 
-        async def step_down_unless_node_leads() -> bool:
+        async def depose_leader_unless_node_leads() -> bool:
             views = await self._fetch_replicas()
             leading = _find_leader_replica(views, _find_stream_in_use(views))
             if node in leading.followers:
@@ -183,7 +183,7 @@ class NatsAdmin:
                     await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
             return node not in leading.followers
 
-        await _retry_until_true(step_down_unless_node_leads, _HAND_OVER_SECONDS)
+        await _retry_until_true(depose_leader_unless_node_leads, _HAND_OVER_SECONDS)
         return await self.find_leader() == node
 
     async def _relocate_replica(self, node: str) -> None:
@@ -202,9 +202,9 @@ class NatsAdmin:
         async with self._connect(node) as client:
             request = {"peer": await self.read_server_name(peer)}
             await client.request(f"$JS.API.STREAM.PEER.REMOVE.{leading.stream}", request)
-        await self._await_current_replicas(leading.stream, len(peers), without=peer)
+        await self._await_caught_up_replicas(leading.stream, len(peers), without=peer)
 
-    async def _rescale_stream_and_restore(self, node: str) -> None:
+    async def _change_and_restore_replica_count(self, node: str) -> None:
         """Change the number of replicas of the workload's stream, and then change it back.
 
         The temporary number is five or the number of nodes, whichever is less. If the stream already has that
@@ -217,14 +217,14 @@ class NatsAdmin:
     async def _set_replica_count_temporarily(self, node: str, stream: str, count: int) -> None:
         try:
             await self._set_replica_count(node, stream, count)
-            await self._await_current_replicas(stream, count)
+            await self._await_caught_up_replicas(stream, count)
         finally:
             await self._restore_replica_count(node, stream)
 
     async def _restore_replica_count(self, node: str, stream: str) -> None:
         count = get_replica_count(self.options)
         await self._set_replica_count(node, stream, count)
-        await self._await_current_replicas(stream, count)
+        await self._await_caught_up_replicas(stream, count)
 
     async def _require_redundant_replicas(self) -> StreamReplica:
         """Check that the workload's stream has at least three replicas, all up to date, and return the
@@ -238,7 +238,7 @@ class NatsAdmin:
         if len(leading.followers) + 1 < get_replica_count(self.options):
             await self._restore_replica_count(str(leading.leader), leading.stream)
             leading = _find_leader_replica(await self._fetch_replicas(), leading.stream)
-        if not _has_redundant_replicas(leading) or not await self.are_healthy(leading.followers):
+        if not _has_redundant_replicas(leading) or not await self.are_nodes_healthy(leading.followers):
             raise Refused("the stream needs three or more replicas that are all current")
         return leading
 
@@ -251,7 +251,7 @@ class NatsAdmin:
                     raise Refused("scaling down now could remove the current replicas")
             await client.request(f"$JS.API.STREAM.UPDATE.{stream}", {**config, "num_replicas": count})
 
-    async def _await_current_replicas(self, stream: str, count: int, without: str = "") -> None:
+    async def _await_caught_up_replicas(self, stream: str, count: int, without: str = "") -> None:
         async def has_expected_peers() -> bool:
             leading = _find_leader_replica(await self._fetch_replicas(), stream)
             peers = {leading.leader, *leading.followers}
@@ -264,7 +264,7 @@ class NatsAdmin:
         name = await self.read_server_name(node)
         others = [one for one in self.options.nodes if one != node]
 
-        async def try_removal_through(other: str) -> bool:
+        async def try_remove_server_via(other: str) -> bool:
             group = (await fetch_monitoring_data(self.cluster, other, "/jsz")).get("meta_cluster", {})
             if _parse_node_name(group.get("leader", "")) != other:
                 return False
@@ -274,10 +274,10 @@ class NatsAdmin:
                 await client.request("$JS.API.SERVER.REMOVE", {"peer": name})
             return False
 
-        async def try_removal() -> bool:
-            return True in await asyncio.gather(*map(try_removal_through, others), return_exceptions=True)
+        async def try_remove_server_via_any_peer() -> bool:
+            return True in await asyncio.gather(*map(try_remove_server_via, others), return_exceptions=True)
 
-        await _retry_until_true(try_removal, _REMOVAL_SECONDS)
+        await _retry_until_true(try_remove_server_via_any_peer, _REMOVAL_SECONDS)
         await self.cluster.wipe(node)
         generation = int(name.partition(_GENERATION)[2] or 0) + 1
         await self.cluster.write(node, _NAME_FILE, f"{node}{_GENERATION}{generation}".encode())

@@ -186,11 +186,11 @@ class NatsClient:
 
     async def has_stream(self) -> bool:
         with translate_errors():
-            return await self._log.exists()
+            return await self._log.has_stream()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
         with translate_errors():
-            return await self._log.read(restart=restart)
+            return await self._log.read_stream(restart=restart)
 
     # --- KV
 

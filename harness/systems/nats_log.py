@@ -49,7 +49,7 @@ class LogStreamClient:
 
         if not self._inbox:
             self._inbox = self._connection.new_inbox()
-            await self._connection.subscribe(f"{self._inbox}.*", cb=self._receive_response)
+            await self._connection.subscribe(f"{self._inbox}.*", cb=self._handle_publish_response)
         if self._connection.is_closed:
             raise ConnectionClosedError
         with suppress(ConnectionClosedError):  # which would mean that nothing was sent
@@ -58,18 +58,18 @@ class LogStreamClient:
                 reply, text = f"{self._inbox}.{self._sent}", json.dumps(message)
                 # Sizes differ, so that replicas with different messages are unlikely to be equal in size.
                 size = zlib.crc32(text.encode()) % (2 * self._padding + 1)
-                self._acknowledgements.add_pending(reply, message)
+                self._acknowledgements.add_pending_message(reply, message)
                 await self._connection.publish(_MESSAGES, bytes(size), reply, {_ID: text})
-        return await self._acknowledgements.collect(wait)
+        return await self._acknowledgements.collect_acknowledgements(wait)
 
-    async def _receive_response(self, response: Any) -> None:
+    async def _handle_publish_response(self, response: Any) -> None:
         body = json.loads(response.data or "{}")
         if body.get("seq") and "error" not in body:
             self._acknowledgements.acknowledge(response.subject, body["seq"])
         else:
-            self._acknowledgements.discard_pending([response.subject])
+            self._acknowledgements.discard_pending_messages([response.subject])
 
-    async def exists(self) -> bool:
+    async def has_stream(self) -> bool:
         from nats.js.errors import NotFoundError
 
         try:
@@ -80,7 +80,7 @@ class LogStreamClient:
             raise Refused("the stream has no leader")
         return True
 
-    async def read(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
+    async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
         if restart:
             if await self._is_stream_absent():
                 return None
@@ -101,7 +101,7 @@ class LogStreamClient:
 
     async def _is_stream_absent(self) -> bool:
         for _ in range(_ABSENCE_CHECKS):
-            if await self.exists():
+            if await self.has_stream():
                 return False
             await asyncio.sleep(0.5)
         return True
@@ -133,7 +133,7 @@ class LogStreamClient:
         deliveries: list[Any] = []
         finished = asyncio.Event()
 
-        async def collect_delivery(delivery: Any) -> None:
+        async def add_delivery_to_batch(delivery: Any) -> None:
             if delivery.reply:
                 deliveries.append(delivery)
             is_last = not delivery.reply or delivery.metadata.sequence.stream >= self._marker
@@ -141,7 +141,7 @@ class LogStreamClient:
                 finished.set()
 
         inbox = self._connection.new_inbox()
-        subscription = await self._connection.subscribe(inbox, cb=collect_delivery)
+        subscription = await self._connection.subscribe(inbox, cb=add_delivery_to_batch)
         request = json.dumps({"batch": _BATCH, "expires": 10**9}).encode()
         await self._connection.publish(f"$JS.API.CONSUMER.MSG.NEXT.{LOG}.{self._consumer}", request, inbox)
         with suppress(TimeoutError):

@@ -21,7 +21,10 @@ from typing import Any
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.nats_client import ADMIN, CLIENT_PORT
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import find_unchangeable_setting, list_configurations
+from splitbrain.harness.systems.settings import (
+    find_forbidden_upgrade_change,
+    list_options_before_and_after_upgrade,
+)
 
 ROUTE_PORT = 6222
 MONITOR_PORT = 8222
@@ -87,7 +90,7 @@ def build_log_stream_config(options: Options) -> dict[str, Any]:
     }
 
 
-def is_log_durable(options: Options) -> bool:
+def is_log_stream_durable(options: Options) -> bool:
     """Return whether the log stream is sure to keep all messages on disk.
 
     The result is False if a `stream.FIELD` setting could limit the stream or store it in memory.
@@ -95,8 +98,11 @@ def is_log_durable(options: Options) -> bool:
     return build_log_stream_config(options).keys() <= _HARMLESS_STREAM_FIELDS
 
 
-def is_always_synced(options: Options) -> bool:
-    return all(_select_server_settings(one).get(_SYNC) == "always" for one in list_configurations(options))
+def is_every_write_fsynced(options: Options) -> bool:
+    return all(
+        _select_server_settings(one).get(_SYNC) == "always"
+        for one in list_options_before_and_after_upgrade(options)
+    )
 
 
 def find_setting_error(options: Options) -> str | None:
@@ -108,7 +114,7 @@ def find_setting_error(options: Options) -> str | None:
     if not re.fullmatch(r"[0-9]{1,5}", extra.get("payload_bytes", "0")):
         return f"payload_bytes is a number below 100000, not {extra['payload_bytes']!r}"
     reserved = _build_base_settings("", "", [], "")
-    for one in list_configurations(options):
+    for one in list_options_before_and_after_upgrade(options):
         settings = _select_server_settings(one)
         if not re.fullmatch(r"always|([\d.]+(ms|s|m|h))+", interval := settings.get(_SYNC, "always")):
             return f"sync_interval is always, or a duration such as 10s, not {interval!r}"
@@ -118,7 +124,7 @@ def find_setting_error(options: Options) -> str | None:
             if any(other.startswith(f"{name}.") for other in settings):
                 return f"{name} is set both as a whole and by its options: use one of the two"
     fields = [name for name in options.upgraded().extra or {} if name.startswith(_STREAM)]
-    return find_unchangeable_setting(options, [*_OWN, *fields])
+    return find_forbidden_upgrade_change(options, [*_OWN, *fields])
 
 
 def find_unsupported_setting(options: Options) -> str | None:
@@ -128,7 +134,7 @@ def find_unsupported_setting(options: Options) -> str | None:
             version = re.findall(r"\d+", _run_server_program(options, "--version").stdout)[:2]
             if tuple(map(int, version)) < since:
                 return f"stream.{name} needs nats-server {since[0]}.{since[1]}"
-    for one in filter(_select_server_settings, list_configurations(options)):
+    for one in filter(_select_server_settings, list_options_before_and_after_upgrade(options)):
         with NamedTemporaryFile("w", suffix=".conf") as file:
             file.write(render_config(one, name="n1", address="127.0.0.1", routes=["127.0.0.1"], store="data"))
             file.flush()

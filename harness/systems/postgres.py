@@ -22,7 +22,7 @@ from splitbrain.harness.systems.known import KnownResult, describe_missing_depen
 from splitbrain.harness.systems.postgres_settings import SCHEMA as SCHEMA
 from splitbrain.harness.systems.postgres_settings import SETTINGS as SETTINGS
 from splitbrain.harness.systems.postgres_settings import get_setting
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
 from splitbrain.harness.worlds import Cluster
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
@@ -125,7 +125,7 @@ class Postgres(System):
             return wrong
         if not glob(f"{FOLDERS}/postgres") and shutil.which((options.agent or ["postgres"])[0]) is None:
             return "postgres is not installed: apt-get install postgresql"
-        for one in list_configurations(options):
+        for one in list_options_before_and_after_upgrade(options):
             program = ["sh", "-c", f'{PROGRAMS}\nexec "$@"', "sh", (one.agent or ["postgres"])[0]]
             if wrong := postgres_settings.find_parameter_error(
                 program, postgres_settings.select_server_parameters(one)
@@ -143,11 +143,11 @@ class Postgres(System):
         await cluster.write(node, "schema.sql", postgres_settings.build_schema_sql(options).encode())
         segments = str(1024 // postgres_settings.get_wal_segment_megabytes(options))
         flags = [f"--{flag}" for flag in postgres_settings.build_initdb_flags(options)]
-        command = ["sh", "-ec", _build_path_assignment(options) + INSTALL, segments, *flags]
+        command = ["sh", "-ec", _build_shell_path_assignment(options) + INSTALL, segments, *flags]
         (await cluster.run(node, command, timeout=60, user="postgres")).check()
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        script, primary = _build_path_assignment(options) + START, cluster.address(options.nodes[0])
+        script, primary = _build_shell_path_assignment(options) + START, cluster.address(options.nodes[0])
         await cluster.start(
             node, ["sh", "-c", script, primary, *_build_server_command(options)], {}, user="postgres"
         )
@@ -168,7 +168,7 @@ class Postgres(System):
         if operation in STATEMENTS:
             await run_query(cluster, node, STATEMENTS[operation], _MAINTENANCE, _MAINTENANCE_SECONDS)
             return
-        command = ["sh", "-c", _build_path_assignment(options) + _BACKUP, cluster.address(node)]
+        command = ["sh", "-c", _build_shell_path_assignment(options) + _BACKUP, cluster.address(node)]
         done = await cluster.run(node, command, timeout=_MAINTENANCE_SECONDS)
         if done.returncode:
             raise Refused(done.stderr.decode(errors="replace").strip() or "pg_basebackup was killed")
@@ -184,7 +184,7 @@ class Postgres(System):
         return 15.0  # the server replays its log from the last checkpoint
 
 
-def _build_path_assignment(options: Options) -> str:
+def _build_shell_path_assignment(options: Options) -> str:
     """Return a shell line that puts the directory of the `--agent` program first in PATH, or "" if none is
     given.
 
@@ -207,7 +207,7 @@ def _is_parameter_off(options: Options, parameter: str) -> bool:
     """Return whether the server's command line turns a parameter off, before or after an upgrade."""
     return any(
         postgres_settings.is_parameter_off(_build_server_command(one), parameter)
-        for one in list_configurations(options)
+        for one in list_options_before_and_after_upgrade(options)
     )
 
 
@@ -266,10 +266,10 @@ async def run_query(
     cluster: Cluster, node: str, statement: str, parameters: str = "", timeout: float = _QUERY_SECONDS
 ) -> list[tuple[Any, ...]]:
     """Return the rows of a statement on the node's server. Raises Refused, Indeterminate or TimeoutError."""
-    from splitbrain.harness.systems.postgres_client import Administrator  # its library may be missing
+    from splitbrain.harness.systems.postgres_client import PostgresAdminSession  # its library may be missing
 
     async with asyncio.timeout(timeout):
-        session = await cluster.client(Administrator, cluster.address(node), parameters, at=node)
+        session = await cluster.client(PostgresAdminSession, cluster.address(node), parameters, at=node)
         try:
             rows: list[tuple[Any, ...]] = await session.query(statement)
             return rows

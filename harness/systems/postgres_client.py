@@ -84,7 +84,7 @@ class PostgresClient:
         self._has_begun, self._transaction = True, None
 
     def commit(self) -> None:
-        self._sleep_think_time()
+        self._maybe_pause_in_transaction()
         self._end_transaction("COMMIT")
 
     def rollback(self) -> None:
@@ -107,7 +107,7 @@ class PostgresClient:
         else:
             self._execute(self._primary, SET + updated, arguments)
 
-    def _sleep_think_time(self) -> None:
+    def _maybe_pause_in_transaction(self) -> None:
         if self._think_ms and self._transaction is not None and random.random() < _THINK_CHANCE:
             time.sleep(random.uniform(0, self._think_ms) / 1000)
 
@@ -117,7 +117,7 @@ class PostgresClient:
             raise Refused("the transaction was rolled back")
 
     def _execute(self, server: str, statement: LiteralString, arguments: Any = ()) -> psycopg.Cursor[Any]:
-        self._sleep_think_time()
+        self._maybe_pause_in_transaction()
         connection = self._transaction or self._connect(server)
         if self._has_begun and self._transaction is None:
             _execute(connection, "BEGIN")
@@ -136,7 +136,7 @@ class PostgresClient:
         return self._connections[server]
 
 
-class Administrator:
+class PostgresAdminSession:
     """A database session that the adapter uses for status queries and maintenance. `parameters` is passed to
     libpq as `options`."""
 

@@ -20,9 +20,9 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.settings import (
+    find_forbidden_upgrade_change,
     find_invalid_setting,
-    find_unchangeable_setting,
-    list_configurations,
+    list_options_before_and_after_upgrade,
 )
 
 _ON, _OFF = ("on", "true", "yes", "1"), ("off", "false", "no", "0")
@@ -60,8 +60,11 @@ def find_setting_error(options: Options) -> str | None:
     for name in _NUMBERS:
         if not re.fullmatch("[0-9]{1,3}", get_setting(options, name)):
             return f"--setting={name}={get_setting(options, name)}: expected a whole number below 1000"
-    is_mixed = any(get_setting(one, "synchronous_commit") == "mixed" for one in list_configurations(options))
-    return find_invalid_setting(options, SETTINGS) or find_unchangeable_setting(
+    is_mixed = any(
+        get_setting(one, "synchronous_commit") == "mixed"
+        for one in list_options_before_and_after_upgrade(options)
+    )
+    return find_invalid_setting(options, SETTINGS) or find_forbidden_upgrade_change(
         options, [*OWN, *["synchronous_commit"] * is_mixed]
     )
 

@@ -51,7 +51,7 @@ class AcknowledgementTracker:
         self._answered = asyncio.Event()
         self._has_sent = False
 
-    def add_pending(self, tag: Hashable, message: Any) -> None:
+    def add_pending_message(self, tag: Hashable, message: Any) -> None:
         self.pending[tag] = message
         self._awaited.add(tag)
         self._has_sent = True
@@ -60,9 +60,9 @@ class AcknowledgementTracker:
     def acknowledge(self, tag: Hashable, offset: int | None = None) -> None:
         if tag in self.pending:
             self._acknowledged.append((offset, self.pending[tag]))
-        self.discard_pending([tag])
+        self.discard_pending_messages([tag])
 
-    def discard_pending(self, tags: Iterable[Hashable]) -> None:
+    def discard_pending_messages(self, tags: Iterable[Hashable]) -> None:
         """Stop waiting for acknowledgements of the messages with these tags. The server may have stored them
         nevertheless."""
         for tag in tags:
@@ -71,7 +71,7 @@ class AcknowledgementTracker:
         if not self._awaited:
             self._answered.set()
 
-    async def collect(self, wait: float) -> Sequence[Record]:
+    async def collect_acknowledgements(self, wait: float) -> Sequence[Record]:
         """Wait up to `wait` seconds for responses, and return the acknowledgements received since the last
         call.
 

@@ -24,7 +24,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
 from splitbrain.harness.worlds import Cluster
 
 PORT = 8080
@@ -79,13 +79,17 @@ class PySyncObj(System):
             promised["register"] = stale
             promised |= dict.fromkeys(("set", "counter"), replace(stale, staleness=CONVERGENCE_SECONDS))
         is_durable = all(
-            _build_syncobj_conf(one)[name] for one in list_configurations(options) for name in _FILES
+            _build_syncobj_conf(one)[name]
+            for one in list_options_before_and_after_upgrade(options)
+            for name in _FILES
         )
         unless = (UNSYNCED if is_durable else IN_MEMORY,)
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        return next(filter(None, map(_find_setup_error, list_configurations(options))), None)
+        return next(
+            filter(None, map(_find_setup_error, list_options_before_and_after_upgrade(options))), None
+        )
 
     def files(self, record: str) -> Sequence[str]:
         return ("journal",) if record == "log" else ("**",)

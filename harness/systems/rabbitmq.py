@@ -136,7 +136,7 @@ class RabbitMQ(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         replicated = "A confirmed message is with a majority, and is delivered at least once"
-        is_kept = rabbitmq_settings.are_messages_kept(options)
+        is_kept = rabbitmq_settings.does_queue_keep_all_messages(options)
         queue = Promise(replicated, _QUORUM_QUEUES, "at-least-once", given=is_kept)
         log = Promise(replicated, _QUORUM_QUEUES, "at-least-once,consumed", given=is_kept)
         if get_setting(options, "log") == "stream":  # which leaves it to the kernel when to sync
@@ -190,14 +190,14 @@ class RabbitMQ(System):
         if unsupported := rabbitmq_settings.find_unsupported_setting(options, version):
             raise SetupError(unsupported)
         if uses_khepri(options, version):
-            await _run_setup_expression(
+            await _run_erlang_setup_step(
                 cluster, first, "rabbit_feature_flags:enable(khepri_db).", "Khepri is not enabled"
             )
         elif await _evaluate_erlang(cluster, first, "rabbit_khepri:is_enabled().") == "{ok, true}":
             raise SetupError(f"RabbitMQ {version} uses Khepri: leave out --setting=partitions")
         kind = get_setting(options, "queue")
         if kind == "classic-mirrored":
-            await _run_setup_expression(cluster, first, MIRRORS, "the queues get no mirrors")
+            await _run_erlang_setup_step(cluster, first, MIRRORS, "the queues get no mirrors")
         try:
             client = await self.kv(cluster, options, first)
             await client.declare_queues(build_queue_arguments(options, kind))
@@ -259,7 +259,7 @@ async def _has_settled(cluster: Cluster, options: Options, node: str) -> bool:
     return await _evaluate_erlang(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
 
 
-async def _run_setup_expression(cluster: Cluster, node: str, expression: str, failure: str) -> None:
+async def _run_erlang_setup_step(cluster: Cluster, node: str, expression: str, failure: str) -> None:
     if (response := await _evaluate_erlang(cluster, node, expression, 60)) != "{ok, ok}":
         raise SetupError(f"{failure}: {response or 'no response'}")
 

@@ -70,20 +70,20 @@ class _PublishingClient(RabbitClient):
         self._loop: asyncio.AbstractEventLoop | None = None
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        return await self._bind_stream_client_to_loop().publish(messages, wait)
+        return await self._record_loop_and_get_stream_client().publish(messages, wait)
 
     async def has_stream(self) -> bool:
-        return await self._bind_stream_client_to_loop().exists()
+        return await self._record_loop_and_get_stream_client().has_stream()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        return await self._bind_stream_client_to_loop().read(restart=restart)
+        return await self._record_loop_and_get_stream_client().read_stream(restart=restart)
 
     def close(self) -> None:
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._log.close)
         super().close()
 
-    def _bind_stream_client_to_loop(self) -> StreamQueueClient:
+    def _record_loop_and_get_stream_client(self) -> StreamQueueClient:
         self._loop = asyncio.get_running_loop()
         return self._log
 

@@ -49,11 +49,13 @@ class StreamQueueClient:
             raise Disconnected(str(error)) from error
         return await self._publisher.publish(messages, wait)
 
-    async def exists(self, seconds: float = _PROBE_SECONDS) -> bool:
+    async def has_stream(self, seconds: float = _PROBE_SECONDS) -> bool:
         try:
             async with asyncio.timeout(seconds):
                 await self._reader.open()
-                await self._reader.call(partial(self._reader.channel.queue_declare, LOG, passive=True))
+                await self._reader.call_and_await_callback(
+                    partial(self._reader.channel.queue_declare, LOG, passive=True)
+                )
         except (Indeterminate, TimeoutError) as error:
             self._reset_reader_channel()
             if "NOT_FOUND - no queue" in str(error):  # a queue that is down is NOT_FOUND in other words
@@ -61,7 +63,7 @@ class StreamQueueClient:
             raise Indeterminate(str(error) or f"no response within {seconds:g} s") from error
         return True
 
-    async def read(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
+    async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
         if restart:
             if self._is_stream:
                 self._reset_reader_channel()
@@ -86,7 +88,7 @@ class StreamQueueClient:
 
     async def _is_queue_present(self) -> bool:
         try:
-            return await self.exists(_READ_SECONDS)
+            return await self.has_stream(_READ_SECONDS)
         except Indeterminate as error:  # nothing has been consumed
             raise Refused(str(error)) from error
 
@@ -138,15 +140,19 @@ class _Channel:
         if self._error is not None:
             raise Indeterminate(self._error)
         if self._connection is None:
-            await self.call(connect)
-            self.channel = await self.call(lambda callback: self._connection.channel(None, callback))
+            await self.call_and_await_callback(connect)
+            self.channel = await self.call_and_await_callback(
+                lambda callback: self._connection.channel(None, callback)
+            )
             self.channel.add_on_close_callback(self._handle_channel_loss)
             self.channel.add_on_return_callback(
                 lambda *_: self._handle_channel_loss(None, "a message was returned")
             )
-            await self.call(partial(self.channel.confirm_delivery, self._record_publisher_confirm))
+            await self.call_and_await_callback(
+                partial(self.channel.confirm_delivery, self._record_publisher_confirm)
+            )
 
-    async def call(self, method: Callable[..., Any]) -> Any:
+    async def call_and_await_callback(self, method: Callable[..., Any]) -> Any:
         """Call an asynchronous pika method, wait until it invokes its `callback`, and return the value passed
         to the callback."""
         from pika.exceptions import AMQPError
@@ -166,11 +172,11 @@ class _Channel:
         try:
             for message in messages:
                 self._sent += 1
-                self._confirms.add_pending(self._sent, message)
+                self._confirms.add_pending_message(self._sent, message)
                 self.channel.basic_publish("", LOG, json.dumps(message).encode(), persistent, mandatory=True)
         except AMQPError as error:
             self._handle_channel_loss(None, error)
-        return await self._confirms.collect(wait)
+        return await self._confirms.collect_acknowledgements(wait)
 
     def close(self) -> None:
         if self._connection is not None and not (self._connection.is_closing or self._connection.is_closed):
@@ -183,7 +189,7 @@ class _Channel:
             for tag in tags:
                 self._confirms.acknowledge(tag)
         else:
-            self._confirms.discard_pending(tags)
+            self._confirms.discard_pending_messages(tags)
 
     def _handle_channel_loss(self, _: Any, reason: object) -> None:
         """Handle the loss of the channel: record the error, stop waiting for confirms, and fail the call in
@@ -193,6 +199,6 @@ class _Channel:
         confirm that message, although no queue has it.
         """
         self._error = self._error or str(reason) or type(reason).__name__
-        self._confirms.discard_pending(list(self._confirms.pending))
+        self._confirms.discard_pending_messages(list(self._confirms.pending))
         if self._response is not None and not self._response.done():
             self._response.set_exception(Indeterminate(self._error))

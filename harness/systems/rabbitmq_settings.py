@@ -20,7 +20,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import find_unchangeable_setting
+from splitbrain.harness.systems.settings import find_forbidden_upgrade_change
 
 SETTINGS: Mapping[str, tuple[str, ...]] = {
     "queue": ("quorum", "classic-mirrored"),
@@ -82,7 +82,7 @@ def build_queue_arguments(options: Options, kind: str) -> dict[str, Any]:
     return {"x-queue-type": "stream"} if kind == "stream" else {}
 
 
-def are_messages_kept(options: Options) -> bool:
+def does_queue_keep_all_messages(options: Options) -> bool:
     """Return whether a quorum queue is sure to keep all messages.
 
     The result is False if the settings give the queue an argument that could let it discard messages.
@@ -115,7 +115,7 @@ def find_setting_error(options: Options) -> str | None:
         return f"the adapter sets {reserved} itself: leave it out (--setting=partitions sets the handling)"
     if _parse_queue_argument_settings(options) and get_setting(options, "queue") != "quorum":
         return "arguments that begin with x- are for quorum queues: leave out --setting=queue"
-    return find_unchangeable_setting(
+    return find_forbidden_upgrade_change(
         options, [*SETTINGS, *(name for name in names if name.startswith(_ARGUMENT))]
     )
 

@@ -25,8 +25,8 @@ from splitbrain.harness.systems.redis_client import RedisKV as RedisKV
 from splitbrain.harness.systems.redis_search import SENTINEL_SEARCH_SPACE
 from splitbrain.harness.systems.settings import (
     collect_setting_values,
-    find_unchangeable_setting,
-    list_configurations,
+    find_forbidden_upgrade_change,
+    list_options_before_and_after_upgrade,
 )
 from splitbrain.harness.worlds import Cluster
 
@@ -67,7 +67,7 @@ class Redis(System):
     `wait` is the number of replicas that must confirm each write of a client (WAIT)."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        source = WAIT if get_wait_replica_count(options) else SENTINELS
+        source = WAIT if get_required_replica_acks(options) else SENTINELS
         if len(options.nodes) == 1:
             unless = _list_exemptions(options)
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
@@ -161,7 +161,7 @@ class Redis(System):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         sentinels = [cluster.address(other) for other in nearest_first]
-        return await cluster.client(RedisKV, sentinels, get_wait_replica_count(options), at=node)
+        return await cluster.client(RedisKV, sentinels, get_required_replica_acks(options), at=node)
 
     # --- Replicated
 
@@ -205,7 +205,7 @@ def get_server_command(options: Options) -> Sequence[str]:
 
 def build_start_script(options: Options) -> str:
     """Return the shell command that starts a server with its settings."""
-    arguments = redis_admin.format_arguments(_select_server_settings(options))
+    arguments = redis_admin.format_settings_as_flags(_select_server_settings(options))
     return f"cd data && exec {shlex.join([*get_server_command(options), '../redis.conf', *arguments])}"
 
 
@@ -215,7 +215,7 @@ async def run_redis_cli(cluster: Cluster, node: str, what: str) -> str:
     return result.stdout.decode()
 
 
-def get_wait_replica_count(options: Options) -> int:
+def get_required_replica_acks(options: Options) -> int:
     """Return how many replicas must confirm each write."""
     return int((options.extra or {}).get("wait", "0"))
 
@@ -225,7 +225,7 @@ def find_setting_error(options: Options, replicas: int) -> str | None:
 
     `replicas` is the number of replicas that a master has.
     """
-    for one in list_configurations(options):
+    for one in list_options_before_and_after_upgrade(options):
         settings = one.extra or {}
         if settings.get("appendfsync", SYNCS[0]).lower() not in SYNCS:
             return f"appendfsync is one of {', '.join(SYNCS)}, not {settings['appendfsync']!r}"
@@ -233,10 +233,12 @@ def find_setting_error(options: Options, replicas: int) -> str | None:
             if settings.get(name, "0") not in map(str, range(replicas + 1)):
                 return f"{name} is a number of replicas, {replicas} at most, not {settings[name]!r}"
         for name, value in _select_server_settings(one).items():
-            if rejection := redis_admin.find_setting_rejection(tuple(get_server_command(one)), name, value):
+            if rejection := redis_admin.check_setting_with_server(
+                tuple(get_server_command(one)), name, value
+            ):
                 return rejection
     upgraded = options.upgraded()
-    return find_unchangeable_setting(
+    return find_forbidden_upgrade_change(
         options, (upgraded.extra or {}).keys() - _select_server_settings(upgraded)
     )
 
@@ -330,5 +332,5 @@ KNOWN = (
 # The names in earlier releases.
 serve = build_start_script
 ask = run_redis_cli
-waits = get_wait_replica_count
+waits = get_required_replica_acks
 wrong_settings = find_setting_error

@@ -88,19 +88,19 @@ async def read_keys(cluster: Cluster, node: str, pattern: str, *, in_cluster: bo
     }
 
 
-def format_arguments(settings: Mapping[str, str]) -> list[str]:
+def format_settings_as_flags(settings: Mapping[str, str]) -> list[str]:
     """Return the server's arguments for the settings. A value may have several words, as in "save=60 1"."""
     return [word for name, value in settings.items() for word in (f"--{name}", *(value.split() or [""]))]
 
 
 @cache
-def find_setting_rejection(program: tuple[str, ...], name: str, value: str) -> str | None:
+def check_setting_with_server(program: tuple[str, ...], name: str, value: str) -> str | None:
     """Run the server program with one setting, and return an error message if it rejects the setting.
 
     Return None if it accepts the setting, or would check it only later in its startup.
     """
     # The server reads its arguments in order, so the invalid port at the end keeps it from starting.
-    command = [*program, *format_arguments({name: value}), "--port", "none"]
+    command = [*program, *format_settings_as_flags({name: value}), "--port", "none"]
     with tempfile.TemporaryDirectory() as directory:
         try:
             result = subprocess.run(

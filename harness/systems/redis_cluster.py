@@ -24,8 +24,8 @@ from splitbrain.harness.systems.redis import (
     Redis,
     build_start_script,
     find_setting_error,
+    get_required_replica_acks,
     get_server_command,
-    get_wait_replica_count,
 )
 from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, send_command
 from splitbrain.harness.systems.redis_client import ANSWER_SECONDS, RedisKV
@@ -33,9 +33,9 @@ from splitbrain.harness.systems.redis_search import CLUSTER_SEARCH_SPACE
 from splitbrain.harness.systems.redis_topology import (
     ClusterView,
     SlotMigrator,
-    fetch_view,
+    fetch_cluster_view,
     fetch_views,
-    find_node,
+    find_member_node_name,
 )
 from splitbrain.harness.worlds import Cluster
 
@@ -129,7 +129,7 @@ class RedisCluster(Redis):
         replicas = str(len(addresses) // MASTERS - 1)
         create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", replicas]
         (await cluster.run(options.nodes[0], [*create, "--cluster-yes"])).check()
-        members = (await fetch_view(cluster, options.nodes[0])).members
+        members = (await fetch_cluster_view(cluster, options.nodes[0])).members
         self._migrations = SlotMigrator(sorted(one.slots[0].start for one in members if one.slots), [SLOT])
         self._removed, self._joining = set(), {}
 
@@ -155,8 +155,8 @@ class RedisCluster(Redis):
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that a majority sees as the healthy master of the workload's keys."""
         views = await fetch_views(cluster, options.nodes, LOOKUP_SECONDS)
-        owners = [view.find_owner(SLOT) for view in views.values()]
-        named = [find_node(cluster, owner) for owner in owners if owner and owner.is_healthy]
+        owners = [view.find_slot_owner(SLOT) for view in views.values()]
+        named = [find_member_node_name(cluster, owner) for owner in owners if owner and owner.is_healthy]
         return next((node for node in options.nodes if 2 * named.count(node) > len(options.nodes)), None)
 
     def recovery_bound(self, options: Options) -> float:
@@ -169,7 +169,7 @@ class RedisCluster(Redis):
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         addresses = tuple(cluster.address(other) for other in nearest_first)
         return KeyPrefixClient(
-            TAG, await cluster.client(ClusterKV, addresses, get_wait_replica_count(options), at=node)
+            TAG, await cluster.client(ClusterKV, addresses, get_required_replica_acks(options), at=node)
         )
 
     # --- Replicated
@@ -183,13 +183,13 @@ class RedisCluster(Redis):
         """
         from splitbrain.harness.history import Versioned
 
-        view = await fetch_view(cluster, node)
+        view = await fetch_cluster_view(cluster, node)
         entries = self._migrations.describe_slot_owners(
             view, {cluster.address(one): one for one in options.nodes}, node
         )
-        if owner := view.find_owner(SLOT):
+        if owner := view.find_slot_owner(SLOT):
             is_in_shard = owner.id in (view.myself.id, view.myself.master)
-            holder = node if is_in_shard else find_node(cluster, owner)
+            holder = node if is_in_shard else find_member_node_name(cluster, owner)
             if holder is None:
                 raise Refused(f"{node} does not know the address of the keys' master")
             entries |= await redis_admin.read_keys(cluster, holder, f"{TAG}*", in_cluster=True)
@@ -203,9 +203,9 @@ class RedisCluster(Redis):
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         match operation:
             case "failover":
-                view = await fetch_view(cluster, node)
+                view = await fetch_cluster_view(cluster, node)
                 replicas = [one for one in view.members if one.master == view.myself.id and one.is_healthy]
-                replica = find_node(cluster, replicas[0]) if replicas else None
+                replica = find_member_node_name(cluster, replicas[0]) if replicas else None
                 await send_command(cluster, replica or node, "CLUSTER", "FAILOVER")
             case "migration":
                 await self._migrations.reshard(cluster, options.nodes, node)
@@ -221,7 +221,12 @@ class RedisCluster(Redis):
             while node not in self._joining:
                 responses = (await fetch_views(cluster, others)).values()
                 views = [view for view in responses if not self._is_shard_master(cluster, view, node)]
-                records = [one for view in views for one in view.members if find_node(cluster, one) == node]
+                records = [
+                    one
+                    for view in views
+                    for one in view.members
+                    if find_member_node_name(cluster, one) == node
+                ]
                 if records and 2 * len(views) > len(others):
                     self._removed.add(records[0].id)
                     self._joining[node] = self._find_smallest_shard(views[0], records[0].id)
@@ -236,7 +241,7 @@ class RedisCluster(Redis):
         """Return whether the cluster has settled, and every master has a replica that can replace it."""
         if not self._migrations.shards or not await self.settled(cluster, options):
             return False
-        members = [(await fetch_view(cluster, node)).myself for node in options.nodes]
+        members = [(await fetch_cluster_view(cluster, node)).myself for node in options.nodes]
         return {one.id for one in members if one.slots} <= {one.master for one in members}
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
@@ -251,14 +256,17 @@ class RedisCluster(Redis):
         return False
 
     def _is_shard_master(self, cluster: Cluster, view: ClusterView, node: str) -> bool:
-        return any(find_node(cluster, view.find_owner(shard)) == node for shard in self._migrations.shards)
+        return any(
+            find_member_node_name(cluster, view.find_slot_owner(shard)) == node
+            for shard in self._migrations.shards
+        )
 
     def _find_smallest_shard(self, view: ClusterView, leaving: str) -> int:
         """Return the first slot of the shard with the fewest replicas, not counting the member `leaving`."""
         masters = [one.master for one in view.members if one.id != leaving]
 
         def count_replicas(shard: int) -> int:
-            owner = view.find_owner(shard)
+            owner = view.find_slot_owner(shard)
             return masters.count(owner.id) if owner else 0
 
         return min(self._migrations.shards, key=count_replicas)
@@ -277,10 +285,10 @@ class RedisCluster(Redis):
             if (shard := self._joining.get(node)) is None:
                 continue
             with suppress(Refused, Indeterminate):
-                known = {find_node(cluster, member) for member in view.members}
+                known = {find_member_node_name(cluster, member) for member in view.members}
                 for other in views.keys() - known - {node}:
                     await send_command(cluster, node, "CLUSTER", "MEET", cluster.address(other), PORT)
-                master = view.find_owner(shard)
+                master = view.find_slot_owner(shard)
                 is_known = all(
                     any(one.id == view.myself.id for one in other.members) for other in views.values()
                 )

@@ -63,10 +63,10 @@ class ClusterView:
         self.members = [_parse_member(line) for line in text.splitlines()]
         self.myself = next(member for member in self.members if "myself" in member.flags)
 
-    def find_owner(self, slot: int) -> Member | None:
+    def find_slot_owner(self, slot: int) -> Member | None:
         return next((one for one in self.members if any(slot in slots for slots in one.slots)), None)
 
-    def list_owners(self) -> list[Member | None]:
+    def list_slot_owners(self) -> list[Member | None]:
         """Return the owner of each slot."""
         owners: list[Member | None] = [None] * SLOTS
         for member in self.members:
@@ -75,7 +75,7 @@ class ClusterView:
         return owners
 
 
-async def fetch_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> ClusterView:
+async def fetch_cluster_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> ClusterView:
     """Ask the node for its view of the cluster (`CLUSTER NODES`). Raises Refused or Indeterminate if the
     request fails."""
     return ClusterView(await send_command(cluster, node, "CLUSTER", "NODES", timeout=timeout))
@@ -88,14 +88,14 @@ async def fetch_views(
 
     async def try_fetch_view(node: str) -> ClusterView | None:
         with suppress(Refused, Indeterminate):
-            return await fetch_view(cluster, node, timeout)
+            return await fetch_cluster_view(cluster, node, timeout)
         return None
 
     views = await asyncio.gather(*map(try_fetch_view, nodes))
     return {node: view for node, view in zip(nodes, views, strict=True) if view is not None}
 
 
-def find_node(cluster: Cluster, member: Member | None) -> str | None:
+def find_member_node_name(cluster: Cluster, member: Member | None) -> str | None:
     """Return the name of the node at the member's address."""
     return next((node for node in cluster.nodes if member and cluster.address(node) == member.address), None)
 
@@ -138,12 +138,14 @@ class SlotMigrator:
         Raises Refused or Indeterminate.
         """
         async with self.lock:
-            view = await fetch_view(cluster, entry, LOOKUP_SECONDS)
+            view = await fetch_cluster_view(cluster, entry, LOOKUP_SECONDS)
             tag, slot = next(self._unused)
-            giver = view.find_owner(slot)
-            shard = self._random.choice([one for one in self.shards if view.find_owner(one) != giver] or [0])
-            taker = view.find_owner(shard)
-            source, target = find_node(cluster, giver), find_node(cluster, taker)
+            giver = view.find_slot_owner(slot)
+            shard = self._random.choice(
+                [one for one in self.shards if view.find_slot_owner(one) != giver] or [0]
+            )
+            taker = view.find_slot_owner(shard)
+            source, target = find_member_node_name(cluster, giver), find_member_node_name(cluster, taker)
             if not (giver and taker and source and target and giver.is_healthy and taker.is_healthy):
                 raise Refused("a master is down")
             keys = [f"{{{tag}}}{number}" for number in range(_KEYS_PER_MIGRATION)]
@@ -166,7 +168,9 @@ class SlotMigrator:
             if imported.epoch > released.epoch:
                 self._unchecked.remove(slot)
                 self._complete[slot] = shard
-            masters = [find_node(cluster, one) for one in view.members if one.slots and one.is_healthy]
+            masters = [
+                find_member_node_name(cluster, one) for one in view.members if one.slots and one.is_healthy
+            ]
             others = [one for one in masters if one is not None and one not in (source, target)]
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
@@ -176,7 +180,7 @@ class SlotMigrator:
         `views` must have the view of every node.
         """
         for slot in self._complete.keys() - self._confirmed:
-            owners = [view.find_owner(one) for view in views for one in (slot, self._complete[slot])]
+            owners = [view.find_slot_owner(one) for view in views for one in (slot, self._complete[slot])]
             if None not in owners and len({owner.id for owner in owners if owner}) == 1:
                 self._confirmed.add(slot)
 
@@ -198,7 +202,7 @@ class SlotMigrator:
         a reverted migration is an error even if all nodes agree on it. Its entry therefore has the node's
         name in the key, which makes the nodes differ. `names` maps addresses to node names.
         """
-        members = view.list_owners()
+        members = view.list_slot_owners()
         owners = [names.get(one.address, one.id) if one else "no node" for one in members]
         entries = {f"slot {slot}": f"owned by {owners[slot]}" for slot in self._complete}
         unmoved = (

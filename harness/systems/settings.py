@@ -11,7 +11,7 @@ CONVERGENCE_SECONDS = 5.0
 allowance for systems that document eventual consistency without a bound."""
 
 
-def list_configurations(options: Options) -> Sequence[Options]:
+def list_options_before_and_after_upgrade(options: Options) -> Sequence[Options]:
     """Return the run's options and, if the run has an upgrade, also the options after the upgrade.
 
     A promise holds only if it holds under both.
@@ -21,20 +21,24 @@ def list_configurations(options: Options) -> Sequence[Options]:
 
 def collect_setting_values(options: Options, name: str, default: str) -> set[str]:
     """Return the values, in lower case, that a setting has before and after an upgrade."""
-    return {(one.extra or {}).get(name, default).lower() for one in list_configurations(options)}
+    return {
+        (one.extra or {}).get(name, default).lower() for one in list_options_before_and_after_upgrade(options)
+    }
 
 
 def find_invalid_setting(options: Options, allowed: Mapping[str, Sequence[str]]) -> str | None:
     """Return an error message if a setting has a value that `allowed` does not list. Letter case is
     ignored."""
-    for flag, one in zip(("--setting", "--upgrade-to"), list_configurations(options), strict=False):
+    for flag, one in zip(
+        ("--setting", "--upgrade-to"), list_options_before_and_after_upgrade(options), strict=False
+    ):
         for name, value in (one.extra or {}).items():
             if name in allowed and value.lower() not in map(str.lower, allowed[name]):
                 return f"{flag}={name}={value}: there are {', '.join(allowed[name])}"
     return None
 
 
-def find_unchangeable_setting(options: Options, names: Iterable[str]) -> str | None:
+def find_forbidden_upgrade_change(options: Options, names: Iterable[str]) -> str | None:
     """Return an error message if `--upgrade-to` changes one of the settings in `names`.
 
     The caller lists the settings that a restart cannot change.

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from splitbrain.harness.systems import Exemption, Options, Promise, System, zookeeper_jvm
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.settings import list_configurations
+from splitbrain.harness.systems.settings import list_options_before_and_after_upgrade
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.systems.zookeeper_client import ANSWER_SECONDS as ANSWER_SECONDS
 from splitbrain.harness.systems.zookeeper_client import CLIENT_PORT, ZooKeeperAdmin
@@ -91,7 +91,11 @@ class ZooKeeper(System):
             )
         lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
         multi = "A multi is one linearizable write, so transactions that check their reads are as well"
-        unless = (UNSYNCED,) if any(map(_is_fsync_disabled, list_configurations(options))) else ()
+        unless = (
+            (UNSYNCED,)
+            if any(map(_is_fsync_disabled, list_options_before_and_after_upgrade(options)))
+            else ()
+        )
         return {
             "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
@@ -101,7 +105,7 @@ class ZooKeeper(System):
 
     def missing(self, options: Options) -> str | None:
         programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}
-        mistakes = map(_find_wrong_setting, list_configurations(options))
+        mistakes = map(_find_setting_error, list_options_before_and_after_upgrade(options))
         return describe_missing_dependency(programs, {"kazoo": "kazoo"}) or next(filter(None, mistakes), None)
 
     def files(self, record: str) -> Sequence[str]:
@@ -120,7 +124,7 @@ class ZooKeeper(System):
         lines = [*(f"{name}={value}" for name, value in entries.items()), *members, ""]
         await cluster.write(node, "zoo.cfg", "\n".join(lines).encode())
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        server = zookeeper_jvm.build_script(options, main, f"{cluster.home(node)}/zoo.cfg")
+        server = zookeeper_jvm.build_java_launch_script(options, main, f"{cluster.home(node)}/zoo.cfg")
         # A power cut may have discarded the id, so each start writes it.
         script = f"echo {_get_server_id(options, node)} > data/myid || exit; {_SYNC_SNAPSHOTS}; {server}"
         await cluster.start(node, ["sh", "-c", script], zookeeper_jvm.ENVIRONMENT)
@@ -174,7 +178,7 @@ class ZooKeeper(System):
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
         from splitbrain.harness.history import Versioned
 
-        async with _open_admin(cluster, node) as admin:
+        async with _open_admin_client(cluster, node) as admin:
             return {path: Versioned(*znode) for path, znode in (await admin.read_tree()).items()}
 
     # --- Maintainable
@@ -204,7 +208,7 @@ class ZooKeeper(System):
         voters = {_get_server_id(options, node): "participant" for node in options.nodes}
 
         async def has_all_voters(node: str) -> bool:
-            async with _open_admin(cluster, node) as admin:  # a new session needs a working quorum
+            async with _open_admin_client(cluster, node) as admin:  # a new session needs a working quorum
                 return bool((await admin.read_members())[0] == voters)
 
         if (options.extra or {}).get("reconfigEnabled") == "false" or not await self.settled(
@@ -225,7 +229,7 @@ class ZooKeeper(System):
 
 
 @asynccontextmanager
-async def _open_admin(cluster: Cluster, node: str) -> AsyncIterator[Any]:
+async def _open_admin_client(cluster: Cluster, node: str) -> AsyncIterator[Any]:
     admin = await cluster.client(ZooKeeperAdmin, cluster.address(node))
     try:
         yield admin
@@ -239,7 +243,7 @@ async def _demote_and_promote_node(cluster: Cluster, options: Options, node: str
     A fault may prevent the promotion, which leaves a valid ensemble with one voter less. So if the ensemble
     already has an observer, promote that observer instead, and demote no node.
     """
-    async with _open_admin(cluster, node) as admin:
+    async with _open_admin_client(cluster, node) as admin:
         roles, version = await admin.read_members()
         observers = [one for one in options.nodes if roles.get(_get_server_id(options, one)) == "observer"]
         if not observers:
@@ -269,7 +273,7 @@ async def _ensure_server_role(
             if other == node or "Mode: " not in await _fetch_status(cluster, other):
                 continue
             with suppress(Refused, Indeterminate):
-                async with _open_admin(cluster, other) as admin:
+                async with _open_admin_client(cluster, other) as admin:
                     roles, version = await admin.read_members()
                     if roles.get(member) != role and (may_add or member in roles):
                         await admin.reconfigure(*change, version)
@@ -285,7 +289,7 @@ def _format_server_config_line(cluster: Cluster, options: Options, node: str, ro
     return f"server.{_get_server_id(options, node)}={cluster.address(node)}:2888:3888:{role};{CLIENT_PORT}"
 
 
-def _find_wrong_setting(options: Options) -> str | None:
+def _find_setting_error(options: Options) -> str | None:
     """Return an error message if a setting is unknown or has a value that the adapter cannot interpret."""
     settings = options.extra or {}
     if settings.get("forceSync", "yes") not in ("yes", "no"):
@@ -303,7 +307,9 @@ def _find_wrong_setting(options: Options) -> str | None:
 
 def _is_fsync_disabled(options: Options) -> bool:
     flags = [
-        word for word in zookeeper_jvm.build_command(options) if word.startswith("-Dzookeeper.forceSync=")
+        word
+        for word in zookeeper_jvm.build_java_command(options)
+        if word.startswith("-Dzookeeper.forceSync=")
     ]
     return flags[-1:] == ["-Dzookeeper.forceSync=no"]
 

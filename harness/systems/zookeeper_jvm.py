@@ -46,13 +46,13 @@ _COMPOSED = ("ssl.", "authProvider.", "metricsProvider.")
 _CLASS_LIST = "classes.lst"
 
 
-def build_command(options: Options) -> list[str]:
+def build_java_command(options: Options) -> list[str]:
     """Return the command that runs a Java class with the settings as system properties."""
     properties = [f"-D{_to_property_name(name)}={value}" for name, value in (options.extra or {}).items()]
     return [*_get_java_command(options), *properties]
 
 
-def build_script(options: Options, *arguments: str) -> str:
+def build_java_launch_script(options: Options, *arguments: str) -> str:
     """Return a shell script that runs Java with `arguments`, which name a class and its arguments.
 
     The script uses the class data sharing archive, which speeds up the JVM's start, if the node can see one.
@@ -62,7 +62,7 @@ def build_script(options: Options, *arguments: str) -> str:
     fallback = f"-XX:DumpLoadedClassList={_CLASS_LIST}"
     return (
         f"if [ -f {archive} ]; then sharing=-XX:SharedArchiveFile={archive}; else sharing={fallback}; fi; "
-        f'exec {shlex.join(build_command(options))} "$sharing" {shlex.join(arguments)}'
+        f'exec {shlex.join(build_java_command(options))} "$sharing" {shlex.join(arguments)}'
     )
 
 

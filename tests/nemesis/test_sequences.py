@@ -15,7 +15,7 @@ from splitbrain.harness.options import parse_options, resolve
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.nemesis import NemesisError
-from splitbrain.nemesis.moments import parse_moment
+from splitbrain.nemesis.moments import parse_moment_option
 from splitbrain.nemesis.schedule import DurationPreservingSchedule
 
 SMALL = ["--world=sim", "--nodes=3", "--rate=5", "--concurrency=3", "--seed=1"]
@@ -87,11 +87,11 @@ def test_a_fault_that_starts_late_keeps_its_length():
 
 
 def test_a_moment_may_have_a_delay():
-    assert parse_moment("log+0.05:a+1:b") == ("log:a+1:b", 0.05)
-    assert parse_moment("log:a+1") == ("log:a+1", 0.0)
+    assert parse_moment_option("log+0.05:a+1:b") == ("log:a+1:b", 0.05)
+    assert parse_moment_option("log:a+1") == ("log:a+1", 0.0)
     for wrong in ("log+:a", "log+1", "action+-1", "action:a", "election+nan"):
         with pytest.raises(NemesisError, match="no moment"):
-            parse_moment(wrong)
+            parse_moment_option(wrong)
 
 
 @pytest.mark.parametrize(

@@ -52,13 +52,13 @@ def test_a_read_restarts_after_an_error():
 def test_a_late_acknowledgement_is_reported_and_a_rejected_message_is_not():
     async def publish_twice():
         responses = AcknowledgementTracker()
-        responses.add_pending(1, "a")
-        responses.add_pending(2, "b")
-        assert await responses.collect(0) == []
-        responses.add_pending(3, "c")
-        responses.discard_pending([2])
+        responses.add_pending_message(1, "a")
+        responses.add_pending_message(2, "b")
+        assert await responses.collect_acknowledgements(0) == []
+        responses.add_pending_message(3, "c")
+        responses.discard_pending_messages([2])
         for tag in (1, 2, 3):
             responses.acknowledge(tag, 10 * tag)
-        return await responses.collect(60)
+        return await responses.collect_acknowledgements(60)
 
     assert asyncio.run(publish_twice()) == [(10, "a"), (30, "c")]

@@ -83,7 +83,7 @@ class Maelstrom(System):
         await cluster.write(node, "relay.py", inspect.getsource(relay).encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        hub, home = self._get_hub(cluster, options), cluster.home(node)
+        hub, home = self._get_or_create_hub(cluster, options), cluster.home(node)
         addresses = {name: cluster.address(one) for one, name in hub.names.items()}
         settings = json.dumps({"node": hub.names[node], "addresses": addresses})
         command = [
@@ -98,13 +98,15 @@ class Maelstrom(System):
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def explain_not_ready(node: str) -> str:
-            self._get_hub(cluster, options).check_ready(node)
+            self._get_or_create_hub(cluster, options).require_node_ready(node)
             return ""
 
         try:
             await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), explain_not_ready)
         except SetupError as error:
-            raise SetupError(self._get_hub(cluster, options).explain_start_failure(str(error))) from error
+            raise SetupError(
+                self._get_or_create_hub(cluster, options).explain_start_failure(str(error))
+            ) from error
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
         """Return whether a node counts as serving although it returned `error` to the harness's probe.
@@ -121,15 +123,15 @@ class Maelstrom(System):
         return found[1] in lasting or starting_for > ELECTION_SECONDS
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return Client(self._get_hub(cluster, options), node)
+        return Client(self._get_or_create_hub(cluster, options), node)
 
     def recovery_bound(self, options: Options) -> float:
         return 10.0
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
-        return () if self._hub is None else self._hub.journal.steps()
+        return () if self._hub is None else self._hub.journal.list_message_records()
 
-    def _get_hub(self, cluster: Cluster, options: Options) -> Hub:
+    def _get_or_create_hub(self, cluster: Cluster, options: Options) -> Hub:
         if self._hub is None or self._hub.cluster is not cluster:
             self._hub = Hub(cluster, Settings.parse(options.extra))
         return self._hub

@@ -80,7 +80,7 @@ class Hub:
         self._processes[node] = process = _ProcessState()
         self._attending[node] = asyncio.create_task(self._keep_relay_connected(node, process))
 
-    def check_ready(self, node: str) -> None:
+    def require_node_ready(self, node: str) -> None:
         """Check that the node can take client requests.
 
         Raises Refused if its program is not running or has not answered `init`. Raises SetupError if any
@@ -91,7 +91,7 @@ class Hub:
         if self._processes[node].writer is None:
             raise Refused(f"{node} does not run")
         if not self._processes[node].ready:
-            why = self._describe_unmatched_reply(node) or "does the program flush its output?"
+            why = self._describe_reply_without_request_id(node) or "does the program flush its output?"
             raise Refused(f"{node} has not answered `init`: {why}")
 
     async def send_request(self, client: str, node: str, body: Body) -> Body:
@@ -101,7 +101,7 @@ class Hub:
         Raises Refused if the node is not ready, Indeterminate if it exits before the reply, and SetupError if
         a program has broken the protocol.
         """
-        self.check_ready(node)
+        self.require_node_ready(node)
         reply = await self._send_and_await_reply(client, node, body)
         self._answering.add(node)
         return reply
@@ -124,7 +124,7 @@ class Hub:
         try:
             while self.cluster.running(node):
                 with suppress(OSError):  # the relay does not listen yet, or has ended
-                    await self._serve_connection(node, process, *await _connect(self.cluster, node))
+                    await self._serve_connection(node, process, *await _connect_to_relay(self.cluster, node))
                 await asyncio.sleep(_RETRY_SECONDS)
         except InjectionError:
             pass  # the cluster is closed
@@ -151,7 +151,7 @@ class Hub:
         self, node: str, process: _ProcessState, writer: asyncio.StreamWriter
     ) -> None:
         await self._all_listen.wait()  # a program may greet its peers at once
-        with suppress(Refused, Indeterminate, SetupError):  # `check_ready` reports the error
+        with suppress(Refused, Indeterminate, SetupError):  # `require_node_ready` reports the error
             if not process.ready:
                 init = {"type": "init", "node_id": self.names[node], "node_ids": list(self._nodes)}
                 await self._send_and_await_reply(_HUB, node, init)
@@ -172,31 +172,29 @@ class Hub:
             self._send_message(client, node, {**body, "msg_id": msg_id})
             return await reply
         except asyncio.CancelledError:
-            self._count_unmatched_reply(node)
+            self._count_reply_without_request_id(node)
             raise
         finally:
             del self._requests[client, msg_id]
 
-    def _count_unmatched_reply(self, node: str) -> None:
+    def _count_reply_without_request_id(self, node: str) -> None:
         """Count a request that timed out because the node's reply lacked `in_reply_to`.
 
         After a few such timeouts, fail the setup with a message that says how to fix the program.
         """
-        if node not in self._answering and (mistake := self._describe_unmatched_reply(node)):
+        if node not in self._answering and (mistake := self._describe_reply_without_request_id(node)):
             self._processes[node].unmatched = ""
             self._unmatched[node] += 1
             if self._unmatched[node] == _UNMATCHED_MAX:
                 self.fail_all_requests(mistake)
 
-    def _describe_unmatched_reply(self, node: str) -> str:
+    def _describe_reply_without_request_id(self, node: str) -> str:
         says = self._processes[node].unmatched
         return says and f"{node} replied `{says}` without `in_reply_to`: set it to the request's msg_id"
 
     def _send_message(self, sender: str, node: str, body: Body) -> None:
         id_ = next(self._ids)
-        self.journal.record_send(
-            str(id_), self._get_current_moment(), sender, node, relay.summarize_body(body)
-        )
+        self.journal.record_send(str(id_), self._read_hub_clock(), sender, node, relay.summarize_body(body))
         message = {"id": id_, "src": sender, "dest": self.names[node], "body": body}
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
@@ -205,7 +203,7 @@ class Hub:
         if report.mistake:
             self.fail_all_requests(f"{node} printed {report.mistake}")
             return
-        now = self._get_current_moment()
+        now = self._read_hub_clock()
         moment = process.clock.observe_timestamp(report.at, now[1])
         if report.to is None:
             self.journal.record_delivery(report.id, moment)
@@ -250,11 +248,11 @@ class Hub:
                 reply.set_exception(SetupError(self._mistake))
         return SetupError(self._mistake)
 
-    def _get_current_moment(self) -> Moment:
+    def _read_hub_clock(self) -> Moment:
         return self._clock, asyncio.get_running_loop().time()
 
 
-async def _connect(cluster: Cluster, node: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _connect_to_relay(cluster: Cluster, node: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Open a connection to the node's relay. Raises OSError."""
     reader = asyncio.StreamReader(limit=relay.REPORT_MAX)
     protocol = asyncio.StreamReaderProtocol(reader)

@@ -80,15 +80,15 @@ class Journal:
         if not self._left_out or id_ in self._sent:
             self._delivered.setdefault(id_, moment)
 
-    def steps(self) -> list[dict[str, Any]]:
+    def list_message_records(self) -> list[dict[str, Any]]:
         """Return the recorded messages in time order, for the report. Each is a dict with the fields of
         `protocol.Step`."""
-        steps = sorted(self._build_steps(), key=lambda step: step["at"])
+        steps = sorted(self._iter_message_records(), key=lambda step: step["at"])
         if steps:
             steps[0]["left_out"] = self._left_out
         return steps
 
-    def _build_steps(self) -> Iterator[dict[str, Any]]:
+    def _iter_message_records(self) -> Iterator[dict[str, Any]]:
         for id_, (moment, sender, to, says) in self._sent.items():
             at, delivery = _to_hub_time(moment), self._delivered.get(id_)
             arrived = None if delivery is None else max(at, _to_hub_time(delivery))

@@ -135,7 +135,7 @@ class Relay:
             to, body = str(message["dest"]), {**message["body"]}
             says = summarize_body(body)
             if to not in self._addresses:
-                _check_nesting(body)
+                _check_nesting_depth(body)
         except RecursionError:
             raise _OutputLimitExceeded(
                 f"a message that is nested over the limit of {NESTING_MAX} levels"
@@ -236,7 +236,7 @@ class Relay:
             self._program.stdin.write(line)
 
 
-def _check_nesting(body: dict[str, Any]) -> None:
+def _check_nesting_depth(body: dict[str, Any]) -> None:
     """Raise RecursionError if the body is nested too deeply."""
     level: list[Any] = [body]
     for _ in range(NESTING_MAX):

@@ -181,7 +181,10 @@ def test_the_journal_puts_the_clocks_of_nodes_on_one_time_line() -> None:
     journal.record_delivery("a", other.observe_timestamp(502.0, now=2.0))
     journal.record_send("a", one.observe_timestamp(101.0, now=2.5), "n1", "n2", "its report was slow")
     journal.record_send("b", one.observe_timestamp(103.0, now=3.0), "n1", "n2", "lost")
-    assert [(step["at"], step["arrived"]) for step in journal.steps()] == [(1.0, 2.0), (3.0, None)]
+    assert [(step["at"], step["arrived"]) for step in journal.list_message_records()] == [
+        (1.0, 2.0),
+        (3.0, None),
+    ]
 
 
 @real

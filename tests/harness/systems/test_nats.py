@@ -142,7 +142,7 @@ def admin_of(monkeypatch, followers, last_seqs):
 
 def test_only_the_peers_of_a_stream_are_compared(monkeypatch):
     admin = admin_of(monkeypatch, {"n2~1": True}, [7, 6, 3])
-    assert [asyncio.run(admin.measure_streams(node))["log"][1] for node in NODES] == [7, 6, 7]
+    assert [asyncio.run(admin.fetch_stream_sizes(node))["log"][1] for node in NODES] == [7, 6, 7]
 
 
 @pytest.mark.parametrize("operation", nats_admin.MOVES)
@@ -150,7 +150,7 @@ def test_no_replica_is_removed_while_another_lags(monkeypatch, operation):
     admin = admin_of(monkeypatch, {"n2": True, "n3": False}, [7, 7, 3])
     assert not asyncio.run(admin.can_lose_a_server())
     with pytest.raises(Refused, match="all current"):
-        asyncio.run(admin.operate("n1", operation))
+        asyncio.run(admin.run_maintenance("n1", operation))
 
 
 @needs_nats

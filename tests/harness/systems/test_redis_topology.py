@@ -37,10 +37,13 @@ def compare(migrations: SlotMigrator, *views: ClusterView) -> list[str]:
 
 def test_a_view_has_owners_and_health() -> None:
     parsed = view("0-5459 5460 [5461->-bb]", "5461-10922", "master,fail?")
-    assert parsed.find_owner(5460) is parsed.myself
+    assert parsed.find_slot_owner(5460) is parsed.myself
     assert parsed.myself.is_healthy
-    assert (parsed.find_owner(5461).address, parsed.find_owner(5461).is_healthy) == ("10.0.0.2", False)
-    assert parsed.find_owner(10923) is None
+    assert (parsed.find_slot_owner(5461).address, parsed.find_slot_owner(5461).is_healthy) == (
+        "10.0.0.2",
+        False,
+    )
+    assert parsed.find_slot_owner(10923) is None
 
 
 def test_nodes_must_agree_on_every_slot() -> None:
