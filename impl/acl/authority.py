@@ -108,9 +108,11 @@ class Authorizer:
     def require(self, access: Access, resource: Resource, name: str = "") -> None:
         """Raise PermissionDenied unless the token has `access` to the resource."""
         if not self.is_allowed(access, resource, name):
-            raise self.make_denial(access, resource, name)
+            raise self.make_permission_denied_error(access, resource, name)
 
-    def make_denial(self, access: Access, resource: Resource, name: str = "") -> PermissionDenied:
+    def make_permission_denied_error(
+        self, access: Access, resource: Resource, name: str = ""
+    ) -> PermissionDenied:
         """Return the PermissionDenied error for a missing permission, with Consul's message."""
         anonymous = self.accessor == ANONYMOUS_ID
         who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"

@@ -39,7 +39,7 @@ PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
 
-class _GoRuleNames(NamedTuple):
+class _GoStructAndFieldNames(NamedTuple):
     """The names of a rule's Go type and of its name field in Consul, needed to reproduce Consul's error
     messages."""
 
@@ -47,14 +47,14 @@ class _GoRuleNames(NamedTuple):
     name: str
 
 
-_NAMED: Mapping[NamedResource, _GoRuleNames] = {
-    "agent": _GoRuleNames("AgentRule", "Node"),
-    "key": _GoRuleNames("KeyRule", "Prefix"),
-    "node": _GoRuleNames("NodeRule", "Name"),
-    "service": _GoRuleNames("ServiceRule", "Name"),
-    "session": _GoRuleNames("SessionRule", "Node"),
-    "event": _GoRuleNames("EventRule", "Event"),
-    "query": _GoRuleNames("PreparedQueryRule", "Prefix"),
+_NAMED: Mapping[NamedResource, _GoStructAndFieldNames] = {
+    "agent": _GoStructAndFieldNames("AgentRule", "Node"),
+    "key": _GoStructAndFieldNames("KeyRule", "Prefix"),
+    "node": _GoStructAndFieldNames("NodeRule", "Name"),
+    "service": _GoStructAndFieldNames("ServiceRule", "Name"),
+    "session": _GoStructAndFieldNames("SessionRule", "Node"),
+    "event": _GoStructAndFieldNames("EventRule", "Event"),
+    "query": _GoStructAndFieldNames("PreparedQueryRule", "Prefix"),
 }
 _ENTERPRISE = ("key", "node", "service")
 
@@ -117,10 +117,14 @@ def _parse_named_rules(resource: NamedResource, attributes: Mapping[str, Any]) -
             for rule in rules if isinstance(rules, list) else [{name: rules}]:
                 if not isinstance(rule, dict):
                     raise _make_parse_error(f"{key}.{name}: expected an object")
-                yield Rule(resource, name, key != resource, _parse_named_access(resource, key, name, rule))
+                yield Rule(
+                    resource, name, key != resource, _parse_access_of_named_rule(resource, key, name, rule)
+                )
 
 
-def _parse_named_access(resource: NamedResource, key: str, name: str, rule: Mapping[str, Any]) -> Access:
+def _parse_access_of_named_rule(
+    resource: NamedResource, key: str, name: str, rule: Mapping[str, Any]
+) -> Access:
     attributes = {field.lower(): value for field, value in rule.items()}
     level = _require_string(attributes.get("policy", ""), f"{key}.{name}.policy")
     access = _parse_access(level)

@@ -44,7 +44,7 @@ def call_with_error_prefix(what: str, do: Callable[[], Result]) -> Result:
         raise CommandFailed(f"{what}: {error}") from error
 
 
-def expand_id(client: Client, kind: str, part: str) -> str:
+def expand_id_prefix(client: Client, kind: str, part: str) -> str:
     """Expand an id prefix or a built-in name to the full id. Raises CommandFailed unless exactly one id
     matches."""
     known = KNOWN.get(kind, {}).get(part)
@@ -68,8 +68,8 @@ def resolve_id(client: Client, kind: str, given: Arguments) -> str:
 
     def look_up_id() -> str:
         if given["id"]:
-            return expand_id(client, kind, given["id"])
-        found = client.get_or_none(f"/v1/acl/{kind}/name/{given['name']}")
+            return expand_id_prefix(client, kind, given["id"])
+        found = client.get_json_or_none(f"/v1/acl/{kind}/name/{given['name']}")
         if found is None:
             raise CommandFailed(f"No such {kind} with name {given['name']}")
         return str(found["ID"])
@@ -81,7 +81,7 @@ def make_delete_command(kind: str) -> Callable[[Arguments], None]:
     """Return the implementation of `acl KIND delete`."""
 
     def run_delete(given: Arguments) -> None:
-        given.require_positional(0)
+        given.require_positional_arguments(0)
         client = Client(given)
         id_ = resolve_id(client, kind, given)
         call_with_error_prefix(
@@ -110,7 +110,9 @@ def read_text_argument(source: str) -> str:
 # --- Parsing links and identities
 
 
-def parse_links(client: Client, kind: str, given: Arguments, prefix: str = "") -> list[AclObject]:
+def parse_policy_or_role_flags(
+    client: Client, kind: str, given: Arguments, prefix: str = ""
+) -> list[AclObject]:
     """Return references to the policies or roles that flags such as `-policy-id` and `-role-name` select.
 
     `kind` is "policy" or "role". Raises CommandFailed for an unknown id.
@@ -118,7 +120,7 @@ def parse_links(client: Client, kind: str, given: Arguments, prefix: str = "") -
     links = [{"Name": name} for name in given[f"{prefix}{kind}-name"]]
     for part in given[f"{prefix}{kind}-id"]:
         try:
-            links.append({"ID": expand_id(client, kind, part)})
+            links.append({"ID": expand_id_prefix(client, kind, part)})
         except CommandFailed as error:
             raise CommandFailed(f"Error resolving {kind} ID {part}: {error}") from error
     return links
@@ -182,7 +184,7 @@ def format_hash_and_indexes(thing: Mapping[str, Any], width: int) -> Iterator[st
     yield f"{'Modify Index:':<{width}}{thing['ModifyIndex']}"
 
 
-def format_links(thing: Mapping[str, Any]) -> Iterator[str]:
+def format_links_and_identities(thing: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that list the policies, roles and identities of a token or role."""
     for kind in ("Policies", "Roles"):
         if thing.get(kind):

@@ -78,7 +78,7 @@ class Arguments:
     def __getitem__(self, flag: str) -> Any:
         return self.flags[flag]
 
-    def get_seconds(self, flag: str) -> float:
+    def get_duration_seconds(self, flag: str) -> float:
         """Return the value of a duration flag in seconds. Raises InvalidUsage if it is invalid."""
         try:
             return parse_duration(self.flags[flag]) / 1e9
@@ -91,7 +91,7 @@ class Arguments:
             raise InvalidUsage(f"Unknown format: {self.flags['format']}: it is neither pretty nor json")
         return bool(self.flags["format"] == "json")
 
-    def require_positional(self, least: int = 0, most: int | None = None) -> Sequence[str]:
+    def require_positional_arguments(self, least: int = 0, most: int | None = None) -> Sequence[str]:
         """Return the positional arguments, after checking their number.
 
         Raises InvalidUsage if there are fewer than `least` or more than `most`, which defaults to `least`.
@@ -167,7 +167,7 @@ def print_error(text: str) -> None:
     sys.stderr.write(f"{text}\n")
 
 
-def read_argument(argument: str) -> bytes:
+def read_data_argument(argument: str) -> bytes:
     """Return an argument's bytes: from a file for `@file`, from standard input for `-`, or else as given.
 
     Raises CommandFailed if the file cannot be read.
@@ -182,7 +182,7 @@ def read_argument(argument: str) -> bytes:
     return argument.encode(errors="surrogateescape")
 
 
-def parse_pairs(given: Sequence[str], flag: str) -> dict[str, str]:
+def parse_key_value_pairs(given: Sequence[str], flag: str) -> dict[str, str]:
     """Parse the `key=value` values of a repeatable flag into a dict. Raises InvalidUsage."""
     found = {}
     for one in given:

@@ -105,7 +105,7 @@ class Client:
         self._prefix = slash + prefix.rstrip("/")
         self._query = {"dc": flags.get("datacenter"), "stale": "" if flags.get("stale") else None}
         self._headers = {"Connection": "close"}
-        if token := _resolve_token(given):
+        if token := _read_acl_token(given):
             self._headers["X-Consul-Token"] = token
         if basic := os.environ.get("CONSUL_HTTP_AUTH"):
             basic = basic if ":" in basic else f"{basic}:"
@@ -128,7 +128,7 @@ class Client:
         """
         return self.send(method, path, body, **query).json
 
-    def get_or_none(self, path: str, **query: Any) -> Any:
+    def get_json_or_none(self, path: str, **query: Any) -> Any:
         """Send a GET request, and return the decoded JSON response, or None for status 404."""
         try:
             return self.request_json("GET", path, **query)
@@ -208,7 +208,7 @@ class _Connection(http.client.HTTPConnection):
             self.sock = cast("socket.socket", self._tls.wrap_socket(self.sock, server_hostname=name))
 
 
-def _resolve_token(given: Arguments) -> str:
+def _read_acl_token(given: Arguments) -> str:
     """Return the ACL token. Flags override the environment, and in each a token file overrides a token.
 
     Raises CommandFailed if the token file cannot be read.

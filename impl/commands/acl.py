@@ -25,7 +25,7 @@ KINDS = {
 
 
 def _bootstrap_acls(given: Arguments) -> None:
-    source = given.require_positional(0, 1)
+    source = given.require_positional_arguments(0, 1)
     body = None
     if source:
         secret = read_text_argument(source[0] if source[0] == "-" else f"@{source[0]}").strip()
@@ -39,7 +39,7 @@ def _bootstrap_acls(given: Arguments) -> None:
 
 
 def _set_agent_token(given: Arguments) -> None:
-    kind, source = given.require_positional(2)
+    kind, source = given.require_positional_arguments(2)
     if kind not in KINDS:
         raise CommandFailed("Unknown token type")
     client, token = Client(given), read_text_argument(source)

@@ -37,7 +37,7 @@ def _format_policies(policies: Sequence[Mapping[str, Any]], meta: bool) -> Itera
 
 
 def _create_policy(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     if not given["name"]:
         raise InvalidUsage("Missing require '-name' flag")
     client = Client(given)
@@ -54,7 +54,7 @@ def _create_policy(given: Arguments) -> None:
 
 
 def _update_policy(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     id_ = resolve_id(client, "policy", given)
     path = f"/v1/acl/policy/{id_}"
@@ -77,19 +77,19 @@ def _update_policy(given: Arguments) -> None:
 
 
 def _read_policy(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     which = (
         resolve_id(client, "policy", given) if given["id"] or not given["name"] else f"name/{given['name']}"
     )
-    policy = client.get_or_none(f"/v1/acl/policy/{which}")
+    policy = client.get_json_or_none(f"/v1/acl/policy/{which}")
     if policy is None:
         raise CommandFailed(f"Error policy not found: {which.removeprefix('name/')}")
     acl.print_acl_object(given, policy, _format_policy)
 
 
 def _list_policies(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     policies = call_with_error_prefix(
         "Failed to retrieve the policy list", lambda: client.request_json("GET", "/v1/acl/policies")

@@ -20,7 +20,7 @@ def _format_role(role: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"Description:  {role['Description']}"
     if meta:
         yield from acl.format_hash_and_indexes(role, 14)
-    yield from acl.format_links(role)
+    yield from acl.format_links_and_identities(role)
     yield ""
 
 
@@ -31,25 +31,25 @@ def _format_roles(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[st
         yield f"   Description:  {role['Description']}"
         if meta:
             yield from (f"   {line}" for line in acl.format_hash_and_indexes(role, 14))
-        yield from (f"   {line}" for line in acl.format_links(role))
+        yield from (f"   {line}" for line in acl.format_links_and_identities(role))
     yield ""
 
 
-def _parse_grant_flags(client: Client, given: Arguments) -> AclObject:
+def _parse_policy_and_identity_flags(client: Client, given: Arguments) -> AclObject:
     """Return the role's policies and identities from the flags, as JSON fields."""
     return {
-        "Policies": acl.parse_links(client, "policy", given),
+        "Policies": acl.parse_policy_or_role_flags(client, "policy", given),
         "ServiceIdentities": acl.parse_service_identities(given["service-identity"]),
         "NodeIdentities": acl.parse_node_identities(given["node-identity"]),
     }
 
 
 def _create_role(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     if not given["name"]:
         raise InvalidUsage("Missing require '-name' flag")
     client = Client(given)
-    has = _parse_grant_flags(client, given)
+    has = _parse_policy_and_identity_flags(client, given)
     if not any(has.values()):
         flags = "-policy-name, -policy-id, -service-identity, or -node-identity"
         raise CommandFailed(f"Cannot create a role without specifying {flags} at least once")
@@ -61,13 +61,13 @@ def _create_role(given: Arguments) -> None:
 
 
 def _update_role(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     if not given["id"]:
         raise CommandFailed("Cannot update a role without specifying the -id parameter")
     client = Client(given)
     id_ = resolve_id(client, "role", given)
-    path, has = f"/v1/acl/role/{id_}", _parse_grant_flags(client, given)
-    known = client.get_or_none(path)
+    path, has = f"/v1/acl/role/{id_}", _parse_policy_and_identity_flags(client, given)
+    known = client.get_json_or_none(path)
     if known is None:
         raise CommandFailed(f'Role not found with ID "{id_}"')
     role = {"Name": given["name"], "Description": given["description"], **has}
@@ -88,10 +88,10 @@ def _update_role(given: Arguments) -> None:
 
 
 def _read_role(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     which = resolve_id(client, "role", given) if given["id"] or not given["name"] else f"name/{given['name']}"
-    role = client.get_or_none(f"/v1/acl/role/{which}")
+    role = client.get_json_or_none(f"/v1/acl/role/{which}")
     if role is None:
         by, _, name = f"ID/{which}".removeprefix("ID/name/").rpartition("/")
         raise CommandFailed(f'Role not found with {by or "name"} "{name}"')
@@ -99,7 +99,7 @@ def _read_role(given: Arguments) -> None:
 
 
 def _list_roles(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     roles = call_with_error_prefix(
         "Failed to retrieve the role list", lambda: client.request_json("GET", "/v1/acl/roles")

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import AclObject, call_with_error_prefix, expand_id
+from splitbrain.impl.commands._acl import AclObject, call_with_error_prefix, expand_id_prefix
 from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage, print_line
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.formats.durations import parse_duration
@@ -25,7 +25,7 @@ def format_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
         yield f"Expiration Time:  {acl.format_time(token['ExpirationTime'])}"
     if meta:
         yield from acl.format_hash_and_indexes(token, 18)
-    yield from acl.format_links(token)
+    yield from acl.format_links_and_identities(token)
     yield ""
 
 
@@ -34,25 +34,27 @@ def _format_tokens(tokens: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[
         yield from format_token(token, meta)
 
 
-def _resolve_accessor(client: Client, given: Arguments) -> str:
+def _resolve_accessor_id(client: Client, given: Arguments) -> str:
     """Return the full accessor id that `-accessor-id` selects. Raises CommandFailed if it is missing or
     ambiguous."""
     part = given["accessor-id"] or given["id"]
     if not part:
         raise CommandFailed("Must specify the -accessor-id parameter")
-    return call_with_error_prefix("Error determining token ID", lambda: expand_id(client, "token", part))
+    return call_with_error_prefix(
+        "Error determining token ID", lambda: expand_id_prefix(client, "token", part)
+    )
 
 
 def _create_token(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     token = {
         "AccessorID": given["accessor"],
         "SecretID": given["secret"],
         "Description": given["description"],
         "Local": given["local"],
-        "Policies": acl.parse_links(client, "policy", given),
-        "Roles": acl.parse_links(client, "role", given),
+        "Policies": acl.parse_policy_or_role_flags(client, "policy", given),
+        "Roles": acl.parse_policy_or_role_flags(client, "role", given),
         "ServiceIdentities": acl.parse_service_identities(given["service-identity"]),
         "NodeIdentities": acl.parse_node_identities(given["node-identity"]),
     }
@@ -88,9 +90,9 @@ def _convert_merge_flags_to_append_flags(given: Arguments) -> Arguments:
 
 
 def _update_token(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     given, client = _convert_merge_flags_to_append_flags(given), Client(given)
-    accessor = _resolve_accessor(client, given)
+    accessor = _resolve_accessor_id(client, given)
     path = f"/v1/acl/token/{accessor}"
     token: AclObject = call_with_error_prefix(
         "Error when retrieving current token", lambda: client.request_json("GET", path)
@@ -98,13 +100,16 @@ def _update_token(given: Arguments) -> None:
     if given["description"]:
         token["Description"] = given["description"]
     for kind, name in (("policy", "Policies"), ("role", "Roles")):
-        new, more = acl.parse_links(client, kind, given), acl.parse_links(client, kind, given, "append-")
-        _refuse_replace_with_append_flags(kind, new, more)
+        new, more = (
+            acl.parse_policy_or_role_flags(client, kind, given),
+            acl.parse_policy_or_role_flags(client, kind, given, "append-"),
+        )
+        _reject_mixed_replace_and_append_flags(kind, new, more)
         token[name] = new or [*(token.get(name) or []), *more]
     services, more_services = (
         acl.parse_service_identities(given[f"{prefix}service-identity"]) for prefix in ("", "append-")
     )
-    _refuse_replace_with_append_flags("service-identity", services, more_services)
+    _reject_mixed_replace_and_append_flags("service-identity", services, more_services)
     replaced = {one["ServiceName"] for one in more_services}
     kept = [one for one in token.get("ServiceIdentities") or [] if one["ServiceName"] not in replaced]
     token["ServiceIdentities"] = (
@@ -113,7 +118,7 @@ def _update_token(given: Arguments) -> None:
     nodes, more_nodes = (
         acl.parse_node_identities(given[f"{prefix}node-identity"]) for prefix in ("", "append-")
     )
-    _refuse_replace_with_append_flags("node-identity", nodes, more_nodes)
+    _reject_mixed_replace_and_append_flags("node-identity", nodes, more_nodes)
     appends = more_nodes or given["merge-node-identities"]
     token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
     made = call_with_error_prefix(
@@ -122,7 +127,9 @@ def _update_token(given: Arguments) -> None:
     acl.print_acl_object(given, made, format_token)
 
 
-def _refuse_replace_with_append_flags(flag: str, new: Sequence[AclObject], more: Sequence[AclObject]) -> None:
+def _reject_mixed_replace_and_append_flags(
+    flag: str, new: Sequence[AclObject], more: Sequence[AclObject]
+) -> None:
     if new and more:
         raise CommandFailed(
             f"Cannot combine -{flag} flags, which replace, with -append-{flag} flags, which add"
@@ -130,18 +137,18 @@ def _refuse_replace_with_append_flags(flag: str, new: Sequence[AclObject], more:
 
 
 def _clone_token(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
-    accessor = _resolve_accessor(client, given)
+    accessor = _resolve_accessor_id(client, given)
     path, body = f"/v1/acl/token/{accessor}/clone", {"Description": given["description"]}
     made = call_with_error_prefix("Error cloning token", lambda: client.request_json("PUT", path, body))
     acl.print_acl_object(given, made, format_token)
 
 
 def _delete_token(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
-    accessor = _resolve_accessor(client, given)
+    accessor = _resolve_accessor_id(client, given)
     call_with_error_prefix(
         f'Error deleting token "{accessor}"',
         lambda: client.request_json("DELETE", f"/v1/acl/token/{accessor}"),
@@ -150,7 +157,7 @@ def _delete_token(given: Arguments) -> None:
 
 
 def _read_token(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     if given["self"]:
         if given["expanded"]:
@@ -160,7 +167,7 @@ def _read_token(given: Arguments) -> None:
         )
         acl.print_acl_object(given, own, format_token)
         return
-    accessor, expanded = _resolve_accessor(client, given), "true" if given["expanded"] else None
+    accessor, expanded = _resolve_accessor_id(client, given), "true" if given["expanded"] else None
     what = f'Error reading token "{accessor}"'
     token = call_with_error_prefix(
         what, lambda: client.request_json("GET", f"/v1/acl/token/{accessor}", expanded=expanded)
@@ -173,7 +180,7 @@ def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str
     yield from format_token(token, meta)
     for role in token["ExpandedRoles"] or ():
         yield f"Role Name: {role['Name']}"
-        yield from (f"  {line}" for line in acl.format_links(role))
+        yield from (f"  {line}" for line in acl.format_links_and_identities(role))
         yield ""
     for policy in token["ExpandedPolicies"] or ():
         yield from (f"Policy Name: {policy['Name']}", f"  Description: {policy['Description']}", "  Rules:")
@@ -185,7 +192,7 @@ def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str
 
 
 def _list_tokens(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     tokens = call_with_error_prefix(
         "Failed to retrieve the token list", lambda: client.request_json("GET", "/v1/acl/tokens")

@@ -41,7 +41,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         logs.set_up(made.config.log)
         made.set_log_level = logs.set_level
         made.set_log_level(made.config.log_level)
-        with _hold_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:
+        with _maintain_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:
             return _run_with_system_ports(made, directory)
     except FatalError as failure:
         return _report_failure(failure.code, str(failure))
@@ -84,7 +84,7 @@ def _report_failure(code: int, text: str) -> int:
 
 
 @contextlib.contextmanager
-def _hold_pid_file(path: str) -> Iterator[None]:
+def _maintain_pid_file(path: str) -> Iterator[None]:
     """Keep this process's id in the file `path`, if one is given, while the context is active."""
     if not path:
         yield

@@ -13,10 +13,10 @@ from splitbrain.impl.commands._base import (
     Command,
     Flag,
     format_table,
-    parse_pairs,
+    parse_key_value_pairs,
     print_error,
     print_line,
-    read_argument,
+    read_data_argument,
 )
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
@@ -27,19 +27,21 @@ NODE_META = Flag("node-meta", "Only nodes with this metadata.", (), "key=value")
 
 
 def _make_node_meta_parameters(given: Arguments) -> list[str]:
-    return [f"{name}:{value}" for name, value in parse_pairs(given["node-meta"], "node-meta").items()]
+    return [
+        f"{name}:{value}" for name, value in parse_key_value_pairs(given["node-meta"], "node-meta").items()
+    ]
 
 
 def _list_datacenters(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     for name in Client(given).request_json("GET", "/v1/catalog/datacenters"):
         print_line(name)
 
 
 def _list_nodes(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     query = {"near": given["near"] or None, "node-meta": _make_node_meta_parameters(given)}
-    query["filter"] = read_argument(given["filter"]).decode() if given["filter"] else None
+    query["filter"] = read_data_argument(given["filter"]).decode() if given["filter"] else None
     path = f"/v1/catalog/service/{given['service']}" if given["service"] else "/v1/catalog/nodes"
     nodes = Client(given).request_json("GET", path, **query)
     if not nodes:
@@ -69,7 +71,7 @@ def _format_key_value_pairs(texts: Mapping[str, str] | None) -> str:
 
 
 def _list_services(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client, query = Client(given), {"node-meta": _make_node_meta_parameters(given)}
     services: dict[str, list[str]] = {}
     if given["node"]:

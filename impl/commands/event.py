@@ -23,7 +23,7 @@ def _fire_event(given: Arguments) -> None:
             raise InvalidUsage(f"Failed to compile {name} filter regexp: {error}") from None
     if given["tag"] and not given["service"]:
         raise InvalidUsage("Cannot provide tag filter without service filter.")
-    payload = given.require_positional(0, 1)
+    payload = given.require_positional_arguments(0, 1)
     body = payload[0].encode(errors="surrogateescape") if payload else None
     query = {name: given[name] for name in FILTERS if given[name]}
     fired = Client(given).request_json("PUT", f"/v1/event/fire/{given['name']}", body, **query)

@@ -10,7 +10,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _print_info(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     for group, stats in sorted(Client(given).request_json("GET", "/v1/agent/self")["Stats"].items()):
         print_line(f"{group}:")
         for name, value in sorted(stats.items()):

@@ -21,7 +21,7 @@ CHANGES = {
 
 
 def _run_keyring_command(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     asked = [name for name in ("list", "list-primary", *CHANGES) if given[name]]
     if not asked:
         raise InvalidUsage("expected one of -list, -list-primary, -install, -use and -remove")

@@ -19,7 +19,7 @@ from splitbrain.impl.commands._base import (
     Flag,
     InvalidUsage,
     print_line,
-    read_argument,
+    read_data_argument,
 )
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client, ErrorResponse
 
@@ -29,13 +29,13 @@ MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key mus
 
 def _parse_key_argument(given: Arguments) -> str:
     """Return the optional KEY argument, without a leading slash."""
-    words = given.require_positional(0, 1)
+    words = given.require_positional_arguments(0, 1)
     return words[0].removeprefix("/") if words else ""
 
 
-def _fetch_keys(client: Client, key: str, **query: Any) -> Any:
+def _fetch_from_kv_store(client: Client, key: str, **query: Any) -> Any:
     try:
-        return client.get_or_none(f"/v1/kv/{key}", **query)
+        return client.get_json_or_none(f"/v1/kv/{key}", **query)
     except ErrorResponse as error:
         raise CommandFailed(f"Error querying Consul agent: {error}") from error
 
@@ -46,10 +46,10 @@ def _run_kv_get(given: Arguments) -> None:
         raise CommandFailed("Error! Missing KEY argument")
     client = Client(given)
     if given["keys"] and not given["recurse"]:
-        for name in _fetch_keys(client, key, keys="", separator=given["separator"]) or ():
+        for name in _fetch_from_kv_store(client, key, keys="", separator=given["separator"]) or ():
             print_line(name)
         return
-    found = _fetch_keys(client, key, recurse="" if given["recurse"] else None)
+    found = _fetch_from_kv_store(client, key, recurse="" if given["recurse"] else None)
     if given["recurse"]:
         shown = [_format_kv_pair(pair, given, named=True) for pair in found or ()]
         if shown:
@@ -76,10 +76,10 @@ def _format_kv_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -
 def _run_kv_put(given: Arguments) -> None:
     if not given.words:
         raise CommandFailed("Error! Missing KEY argument")
-    key, *data = given.require_positional(1, 2)
+    key, *data = given.require_positional_arguments(1, 2)
     if key.startswith("/"):
         raise CommandFailed(f"Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}")
-    value = read_argument(data[0]) if data else b""
+    value = read_data_argument(data[0]) if data else b""
     if given["base64"]:
         try:
             value = base64.b64decode(value, validate=True)
@@ -136,7 +136,7 @@ def _run_kv_delete(given: Arguments) -> None:
 
 
 def _run_kv_export(given: Arguments) -> None:
-    found = _fetch_keys(Client(given), _parse_key_argument(given), recurse="") or ()
+    found = _fetch_from_kv_store(Client(given), _parse_key_argument(given), recurse="") or ()
     entries = [{"key": pair["Key"], "flags": pair["Flags"], "value": pair["Value"] or ""} for pair in found]
     print_line(json.dumps(entries, indent="\t", ensure_ascii=False))
 
@@ -144,14 +144,14 @@ def _run_kv_export(given: Arguments) -> None:
 def _run_kv_import(given: Arguments) -> None:
     if not given.words:
         raise InvalidUsage("Error! Missing DATA argument")
-    (argument,) = given.require_positional(1)
+    (argument,) = given.require_positional_arguments(1)
     if not argument:
         raise InvalidUsage("Error! Empty DATA argument")
     client = Client(given)
     try:
         entries = [
             (one["key"], one.get("flags", 0), one.get("value", ""))
-            for one in json.loads(read_argument(argument))
+            for one in json.loads(read_data_argument(argument))
         ]
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise CommandFailed(f"Cannot unmarshal data: {error}") from error

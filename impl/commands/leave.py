@@ -10,7 +10,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _leave_cluster(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     Client(given).request_json("PUT", "/v1/agent/leave")
     print_line("Graceful leave complete")
 

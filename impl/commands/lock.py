@@ -65,7 +65,7 @@ class Lock:
             time.sleep(RETRY_SECONDS)
             self._client.request_json("PUT", f"/v1/session/renew/{self._session}")
 
-    def renew_and_check_held(self) -> bool:
+    def renew_session_and_check_lock(self) -> bool:
         """Renew the session, and return whether it still holds the key.
 
         While the cluster is unreachable, the lock is assumed held for one TTL after the last success.
@@ -98,7 +98,7 @@ def _run_lock_command(given: Arguments) -> int:
         raise InvalidUsage("Key prefix and child command must be specified")
     if given["n"] < 1:
         raise InvalidUsage("-n: Lock holder limit must be positive")
-    timeout = given.get_seconds("timeout") or given.get_seconds("try")
+    timeout = given.get_duration_seconds("timeout") or given.get_duration_seconds("try")
     if timeout < 0:
         raise InvalidUsage("-timeout: Timeout must be positive")
     prefix, *command = given.words
@@ -134,7 +134,7 @@ def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdi
         try:
             code = child.wait(RENEW_SECONDS)
         except subprocess.TimeoutExpired:
-            if lock.renew_and_check_held():
+            if lock.renew_session_and_check_lock():
                 continue
             print_error("the lock is lost: ending the command")
             _terminate_child(child)

@@ -20,7 +20,7 @@ def _run_maintenance_command(given: Arguments) -> None:
     if not enable and not given["disable"]:
         if service:
             raise InvalidUsage("Service requires either -enable or -disable")
-        _list_maintenance(Client(given))
+        _print_maintenance_status(Client(given))
         return
     path = f"/v1/agent/service/maintenance/{service}" if service else "/v1/agent/maintenance"
     Client(given).request_json("PUT", path, enable="true" if enable else "false", reason=reason or None)
@@ -30,7 +30,7 @@ def _run_maintenance_command(given: Arguments) -> None:
     )
 
 
-def _list_maintenance(client: Client) -> None:
+def _print_maintenance_status(client: Client) -> None:
     node = client.request_json("GET", "/v1/agent/self")["Config"]["NodeName"]
     for id_, check in client.request_json("GET", "/v1/agent/checks").items():
         if id_ == OF_NODE:

@@ -28,7 +28,7 @@ TYPES = {"consul": "server", "node": "client"}
 
 
 def _list_members(given: Arguments) -> int | None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     try:
         status = re.compile(given["status"])
     except re.error as error:

@@ -12,7 +12,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _stream_agent_logs(given: Arguments) -> int:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     as_json = "" if given["log-json"] else None
     query = {"loglevel": given["log-level"], "logjson": as_json}
     try:

@@ -47,7 +47,7 @@ SETTINGS = (
 
 
 def _print_autopilot_config(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     for name, value in Client(given).request_json("GET", PATH).items():
         if not name.endswith("Index"):
             is_json = isinstance(value, bool) or name.endswith("Tag")
@@ -55,7 +55,7 @@ def _print_autopilot_config(given: Arguments) -> None:
 
 
 def _update_autopilot_config(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     client = Client(given)
     settings = client.request_json("GET", PATH)
     for flag, name, _, kind in SETTINGS:
@@ -72,7 +72,7 @@ def _update_autopilot_config(given: Arguments) -> None:
 
 
 def _print_autopilot_state(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     as_json = given.is_json_format()
     state = Client(given).request_json("GET", "/v1/operator/autopilot/state")
     if as_json:
@@ -88,11 +88,11 @@ def _print_autopilot_state(given: Arguments) -> None:
         "Servers:",
     ]
     for server in state["Servers"].values():
-        lines += _format_server(server)
+        lines += _format_server_state(server)
     print_line("\n".join(lines))
 
 
-def _format_server(server: Mapping[str, Any]) -> list[str]:
+def _format_server_state(server: Mapping[str, Any]) -> list[str]:
     shown = (
         ("Name", "Name"),
         ("Address", "Address"),

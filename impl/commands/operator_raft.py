@@ -27,7 +27,7 @@ COLUMNS = (
 
 
 def _list_peers(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     peers = Client(given).request_json("GET", "/v1/operator/raft/configuration")["Servers"]
     latest = next((peer["LastIndex"] for peer in peers if peer["Leader"]), 0)
     print_line(format_table([COLUMNS, *(_format_peer_row(peer, latest) for peer in peers)]))
@@ -50,7 +50,7 @@ def _format_peer_row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
 
 
 def _remove_peer(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     named = [(name, given[name]) for name in ("address", "id") if given[name]]
     if not named:
         raise InvalidUsage("an address or id is required for the peer to remove")
@@ -62,7 +62,7 @@ def _remove_peer(given: Arguments) -> None:
 
 
 def _transfer_leader(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     if not Client(given).request_json("PUT", "/v1/operator/raft/transfer-leader", id=given["id"] or None)[
         "Success"
     ]:

@@ -12,7 +12,7 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
 def _print_service_usage(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     everywhere = given["all-datacenters"]
     if given["billable"] and given["connect"]:
         raise InvalidUsage("Cannot specify both -billable and -connect flags")

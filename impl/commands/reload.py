@@ -10,7 +10,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _reload_agent(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     waiting = Client(given).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
     print_line("Configuration reload triggered")
     if waiting:

@@ -15,7 +15,7 @@ from splitbrain.impl.commands._base import (
     CommandFailed,
     Flag,
     InvalidUsage,
-    parse_pairs,
+    parse_key_value_pairs,
     print_line,
 )
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client, ErrorResponse
@@ -55,7 +55,7 @@ def _register_services(given: Arguments) -> None:
 
 def _build_service_from_flags(given: Arguments) -> Mapping[str, Any]:
     addresses = {}
-    for name, address in parse_pairs(given["tagged-address"], "tagged-address").items():
+    for name, address in parse_key_value_pairs(given["tagged-address"], "tagged-address").items():
         host, colon, port = address.rpartition(":")
         if not colon or not port.isdecimal():
             raise InvalidUsage(f"Invalid Tagged Address: {address!r} is not ADDRESS:PORT")
@@ -68,7 +68,7 @@ def _build_service_from_flags(given: Arguments) -> Mapping[str, Any]:
         "Port": given["port"],
         "SocketPath": given["socket"],
         "Tags": list(given["tag"]),
-        "Meta": parse_pairs(given["meta"], "meta"),
+        "Meta": parse_key_value_pairs(given["meta"], "meta"),
         "TaggedAddresses": addresses,
     }
     return {name: value for name, value in service.items() if value}

@@ -33,7 +33,7 @@ RESTORE_SECONDS = 3600.0
 def _parse_file_argument(given: Arguments) -> Path:
     if not given.words:
         raise InvalidUsage("Missing FILE argument")
-    return Path(given.require_positional(1)[0])
+    return Path(given.require_positional_arguments(1)[0])
 
 
 def _save_snapshot(given: Arguments) -> None:
@@ -70,7 +70,7 @@ def _restore_snapshot(given: Arguments) -> None:
 
 
 @dataclass(slots=True)
-class _RowTotals:
+class _SizeAndCount:
     """The total size and count of a group of rows."""
 
     size: int = 0
@@ -83,8 +83,8 @@ class _RowTotals:
 
 @dataclass(slots=True)
 class _SnapshotSummary:
-    tables: dict[str, _RowTotals] = field(default_factory=dict)
-    keys: dict[str, _RowTotals] = field(default_factory=dict)
+    tables: dict[str, _SizeAndCount] = field(default_factory=dict)
+    keys: dict[str, _SizeAndCount] = field(default_factory=dict)
 
 
 def _inspect_snapshot(given: Arguments) -> None:
@@ -95,7 +95,9 @@ def _inspect_snapshot(given: Arguments) -> None:
         raise CommandFailed(f"Error opening snapshot file: {error}") from error
     except BrokenArchive as error:
         raise CommandFailed(f"Error reading snapshot: {error}") from error
-    content = _summarize_state(state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"])
+    content = _summarize_snapshot_state(
+        state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"]
+    )
     if as_json:
         print_line(json.dumps(_summary_to_json(meta, content, given["kvdetails"]), indent=3))
         return
@@ -106,7 +108,7 @@ def _inspect_snapshot(given: Arguments) -> None:
     print_line("\n\n".join(parts))
 
 
-def _summarize_state(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
+def _summarize_snapshot_state(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
     """Sum up a state's rows by table, and its keys by prefix. Raises CommandFailed if the state is
     corrupt."""
     from splitbrain.impl.features import TABLES, kv  # Imported here, because no other command needs them.
@@ -116,24 +118,26 @@ def _summarize_state(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
     content = _SnapshotSummary()
     try:
         for chunk in read_snapshot(TABLES, state)[1]:
-            content.tables.setdefault(chunk.table, _RowTotals()).add(chunk.bytes, len(chunk.rows))
+            content.tables.setdefault(chunk.table, _SizeAndCount()).add(chunk.bytes, len(chunk.rows))
             if not depth or chunk.table != kv.PAIRS.name:
                 continue
             for pair in chunk.rows:
                 if pair.key.startswith(prefix):
                     name = "/".join(pair.key.split("/")[:depth])
-                    content.keys.setdefault(name, _RowTotals()).add(len(pair.key.encode()) + len(pair.value))
+                    content.keys.setdefault(name, _SizeAndCount()).add(
+                        len(pair.key.encode()) + len(pair.value)
+                    )
     except GarbledSnapshot as error:
         raise CommandFailed(f"Error extracting snapshot data: {error}") from error
     return content
 
 
-def _sort_by_size(sums: Mapping[str, _RowTotals]) -> list[tuple[str, _RowTotals]]:
+def _sort_by_size(sums: Mapping[str, _SizeAndCount]) -> list[tuple[str, _SizeAndCount]]:
     return sorted(sums.items(), key=lambda item: (-item[1].size, item[0]))
 
 
 def _summary_to_json(meta: Mapping[str, Any], content: _SnapshotSummary, with_keys: bool) -> dict[str, Any]:
-    def totals_to_json(sums: Mapping[str, _RowTotals]) -> list[dict[str, Any]]:
+    def totals_to_json(sums: Mapping[str, _SizeAndCount]) -> list[dict[str, Any]]:
         return [{"Name": name, "Sum": one.size, "Count": one.count} for name, one in _sort_by_size(sums)]
 
     return {
@@ -145,7 +149,7 @@ def _summary_to_json(meta: Mapping[str, Any], content: _SnapshotSummary, with_ke
     }
 
 
-def _format_totals(title: str, sums: Mapping[str, _RowTotals]) -> str:
+def _format_totals(title: str, sums: Mapping[str, _SizeAndCount]) -> str:
     line = (" ----", "----", "----")
     rows = [(f" {name}", str(one.count), _format_size(one.size)) for name, one in _sort_by_size(sums)]
     total = (" Total", "", _format_size(sum(one.size for one in sums.values())))

@@ -26,9 +26,9 @@ WARNING = """==> WARNING: Server Certificates grants authority to become a
 def _create_ca_files(given: Arguments) -> None:
     from splitbrain.impl.tls.certificates import make_authority
 
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     domain = given["domain"]
-    _check_validity_days(given)
+    _validate_days_flag(given)
     if given["additional-name-constraint"] and not given["name-constraint"]:
         raise InvalidUsage("-additional-name-constraint requires -name-constraint")
     allowed = [*given["additional-name-constraint"], domain, "localhost"] if given["name-constraint"] else []
@@ -44,14 +44,14 @@ def _create_ca_files(given: Arguments) -> None:
 def _create_certificate_files(given: Arguments) -> None:
     from splitbrain.impl.tls.certificates import InvalidAuthority, make_certificate
 
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     kinds = [kind for kind in ("server", "client", "cli") if given[kind]]
     if len(kinds) != 1:
         raise InvalidUsage("Please provide either -server, -client, or -cli")
     (kind,) = kinds
     if given["node"] and kind != "server":
         raise InvalidUsage("-node requires -server")
-    _check_validity_days(given)
+    _validate_days_flag(given)
     datacenter, domain = given["dc"], given["domain"]
     name = f"{kind}.{datacenter}.{domain}"
     names = [*given["additional-dnsname"], name, "localhost"]
@@ -77,7 +77,7 @@ def _create_certificate_files(given: Arguments) -> None:
     _write_new_file(Path(f"{stem}-key.pem"), made[1], 0o600)
 
 
-def _check_validity_days(given: Arguments) -> None:
+def _validate_days_flag(given: Arguments) -> None:
     if given["days"] < 1:
         raise InvalidUsage(f"-days: {given['days']} is less than 1")
 

@@ -9,7 +9,7 @@ from splitbrain.impl.version import VERSION
 
 
 def _print_version(given: Arguments) -> None:
-    given.require_positional(0)
+    given.require_positional_arguments(0)
     if given.is_json_format():  # HashiCorp's test fixture requests this format
         protocols = {"Default": 2, "Min": 2, "Max": 3}
         print_line(

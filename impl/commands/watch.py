@@ -47,7 +47,7 @@ def _run_watch_command(given: Arguments) -> int:
             if not given.words:
                 print_line(json.dumps(cursor.result, indent=4, ensure_ascii=False))
                 return DONE
-            if not _run_handler(given.words, given["shell"], cursor.result, index):
+            if not _run_handler_command(given.words, given["shell"], cursor.result, index):
                 return NOT_DONE
     except KeyboardInterrupt:
         return DONE
@@ -65,7 +65,7 @@ def _send_blocking_query(client: Client, path: str, query: dict[str, Any]) -> tu
     return answer.index, answer.body
 
 
-def _run_handler(words: Sequence[str], shell: bool, found: Any, index: int) -> bool:
+def _run_handler_command(words: Sequence[str], shell: bool, found: Any, index: int) -> bool:
     command = [os.environ.get("SHELL") or "/bin/sh", "-c", " ".join(words)] if shell else list(words)
     environment = {**os.environ, "CONSUL_INDEX": str(index)}
     try:

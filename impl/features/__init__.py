@@ -62,7 +62,9 @@ FEATURES = (
 TABLES = tuple(table for feature in FEATURES for table in feature.tables)
 COMMANDS = tuple(command for feature in FEATURES for command in feature.commands)
 ROUTES = {
-    path: acl.guard_route(path, route) for feature in FEATURES for path, route in feature.routes.items()
+    path: acl.add_acl_check_to_route(path, route)
+    for feature in FEATURES
+    for path, route in feature.routes.items()
 }
 DUTIES = tuple(duty for feature in FEATURES for duty in feature.duties)
 

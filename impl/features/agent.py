@@ -20,7 +20,7 @@ from splitbrain.impl.version import VERSION
 STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
 
 
-async def _get_agent_self(exchange: Exchange) -> Response:
+async def _get_agent_info(exchange: Exchange) -> Response:
     """Return the agent's configuration, member record and statistics."""
     config = exchange.agent.config
     return exchange.respond_with_json(
@@ -124,7 +124,7 @@ def _member_to_json(member: Member) -> Mapping[str, Any]:
 
 FEATURE = Feature(
     routes={
-        "/v1/agent/self": Route(("GET",), _get_agent_self),
+        "/v1/agent/self": Route(("GET",), _get_agent_info),
         "/v1/agent/members": Route(("GET",), _list_members),
         "/v1/agent/host": Route(("GET",), _get_host_info),
         "/v1/agent/version": Route(("GET",), _get_version),

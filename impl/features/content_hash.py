@@ -54,23 +54,23 @@ def _hash_value(value: Any) -> int:
         case list():
             hashed = 0
             for one in value:
-                hashed = _hash_pair(hashed, _hash_value(one))
+                hashed = _combine_ordered_hashes(hashed, _hash_value(one))
             return hashed
         case dict():
-            return _hash_unordered(value.items())
+            return _combine_unordered_hashes(value.items())
         case _GoStruct():
-            return _hash_value(value.name) ^ _hash_unordered(value.fields.items())
+            return _hash_value(value.name) ^ _combine_unordered_hashes(value.fields.items())
     raise TypeError(f"cannot hash {value!r}")
 
 
-def _hash_unordered(items: Iterable[tuple[str, Any]]) -> int:
+def _combine_unordered_hashes(items: Iterable[tuple[str, Any]]) -> int:
     hashed = 0
     for name, value in items:
-        hashed ^= _hash_pair(_hash_value(name), _hash_value(value))
+        hashed ^= _combine_ordered_hashes(_hash_value(name), _hash_value(value))
     return hashed
 
 
-def _hash_pair(first: int, second: int) -> int:
+def _combine_ordered_hashes(first: int, second: int) -> int:
     return _hash_fnv1(struct.pack("<QQ", first, second))
 
 

@@ -171,21 +171,23 @@ async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
 async def _list_node_coordinates(exchange: Exchange) -> Response:
     reply = await exchange.request(ListCoordinates())
     return await exchange.respond_with_list(
-        reply.result if _is_default_segment(exchange) else [], _coordinate_to_json, *make_query_headers(reply)
+        reply.result if _is_request_for_default_segment(exchange) else [],
+        _coordinate_to_json,
+        *make_query_headers(reply),
     )
 
 
 async def _get_node_coordinate(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     reply = await exchange.request(GetCoordinate(name))
-    if reply.result is None or not _is_default_segment(exchange):
+    if reply.result is None or not _is_request_for_default_segment(exchange):
         return Response(404, make_query_headers(reply))
     return exchange.respond_with_json(
         [_coordinate_to_json(NodeCoordinate(name, reply.result.coordinate))], *make_query_headers(reply)
     )
 
 
-def _is_default_segment(exchange: Exchange) -> bool:
+def _is_request_for_default_segment(exchange: Exchange) -> bool:
     """Return whether the request is for the default network segment, which is the only one."""
     return not exchange.parameters.get("segment")
 

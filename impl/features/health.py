@@ -27,7 +27,7 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
 
     def execute(self, store: Store) -> tuple[int, list[Check]]:
         checks = [one for one in store[catalog.CHECKS] if self.state in ("any", one.status)]
-        return catalog.get_version(store, catalog.ALL_CHECKS), checks
+        return catalog.get_last_change_index(store, catalog.ALL_CHECKS), checks
 
 
 async def _list_node_checks(exchange: Exchange) -> Response:
@@ -41,7 +41,7 @@ async def _list_node_checks(exchange: Exchange) -> Response:
 async def _list_service_checks(exchange: Exchange) -> Response:
     """List the checks of a service on all nodes."""
     reply = await exchange.request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service")))
-    instances = await catalog.select_instances(exchange, reply.result)
+    instances = await catalog.filter_and_sort_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
     return await exchange.respond_with_filtered_list(own, catalog.check_to_json, *make_query_headers(reply))
 
@@ -64,7 +64,7 @@ async def _list_instances(exchange: Exchange) -> Response:
     )
 
 
-async def _list_proxies(exchange: Exchange) -> Response:
+async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     return await _respond_with_instances(
         exchange,
         await exchange.request(catalog.ListMeshEndpoints(catalog.parse_name_from_path(exchange, "service"))),
@@ -72,12 +72,14 @@ async def _list_proxies(exchange: Exchange) -> Response:
 
 
 async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
-    instances = await catalog.select_instances(exchange, reply.result)
+    instances = await catalog.filter_and_sort_instances(exchange, reply.result)
     if _parse_passing_parameter(exchange):
         instances = [one for one in instances if is_passing(one)]
 
     return await exchange.respond_with_filtered_list(
-        instances, catalog.make_cached_encoder(exchange, _instance_to_json), *make_query_headers(reply)
+        instances,
+        catalog.make_caching_instance_encoder(exchange, _instance_to_json),
+        *make_query_headers(reply),
     )
 
 
@@ -110,6 +112,6 @@ FEATURE = Feature(
         "/v1/health/checks/": Route(("GET",), _list_service_checks),
         "/v1/health/state/": Route(("GET",), _list_checks_in_state),
         "/v1/health/service/": Route(("GET",), _list_instances),
-        "/v1/health/connect/": Route(("GET",), _list_proxies),
+        "/v1/health/connect/": Route(("GET",), _list_mesh_endpoints),
     },
 )

@@ -11,7 +11,12 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from splitbrain.impl.features import catalog, kv, sessions
-from splitbrain.impl.features.catalog.rows import CHECK_IDS, SERVICE_IDS, IndexRow, join_key
+from splitbrain.impl.features.catalog.rows import (
+    CHECK_IDS,
+    SERVICE_IDS,
+    SecondaryIndexRow,
+    make_composite_key,
+)
 from splitbrain.impl.features.query import rows as query
 from splitbrain.impl.state import Schema
 
@@ -37,46 +42,54 @@ def find_inconsistency(rows: Rows) -> str:
         get_table_rows(catalog.SERVICES),
         get_table_rows(catalog.CHECKS),
     )
-    ids = {join_key(one.node.lower(), one.id.lower()) for one in services.values()}
+    ids = {make_composite_key(one.node.lower(), one.id.lower()) for one in services.values()}
     of_services = [one for one in checks.values() if one.service_id]
     if any(one.node.lower() not in nodes for one in (*services.values(), *checks.values())):
         return "a service or check refers to a missing node"
-    if not ids.issuperset(join_key(one.node.lower(), one.service_id.lower()) for one in of_services):
+    if not ids.issuperset(
+        make_composite_key(one.node.lower(), one.service_id.lower()) for one in of_services
+    ):
         return "a check refers to a missing service"
-    for schema, expected in _compute_expected_indexes(get_table_rows):
+    for schema, expected in _compute_expected_secondary_indexes(get_table_rows):
         if not set(get_table_rows(schema).values()).issuperset(expected):
             return f"the index {schema.name} lacks an entry"
     return ""
 
 
-def _compute_expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
+def _compute_expected_secondary_indexes(rows_of: RowsOf) -> ExpectedIndexes:
     """Yield (table, expected rows) for each secondary index, computed from the primary tables.
 
     `rows_of` returns the rows of a table.
     """
     nodes = rows_of(catalog.NODES).values()
-    yield catalog.NODE_IDS, [IndexRow(one.id, one.name.lower()) for one in nodes if one.id]
+    yield catalog.NODE_IDS, [SecondaryIndexRow(one.id, one.name.lower()) for one in nodes if one.id]
     yield (
         SERVICE_IDS,
         [
-            IndexRow(join_key(one.node.lower(), one.id.lower()), one.name.lower())
+            SecondaryIndexRow(make_composite_key(one.node.lower(), one.id.lower()), one.name.lower())
             for one in rows_of(catalog.SERVICES).values()
         ],
     )
     yield (
         CHECK_IDS,
         [
-            IndexRow(join_key(one.node.lower(), one.id.lower()), one.service_id.lower())
+            SecondaryIndexRow(make_composite_key(one.node.lower(), one.id.lower()), one.service_id.lower())
             for one in rows_of(catalog.CHECKS).values()
         ],
     )
     yield (
         sessions.OF_NODES,
-        [IndexRow(f"{one.node.lower()}\0{one.id}", one.id) for one in rows_of(sessions.SESSIONS).values()],
+        [
+            SecondaryIndexRow(f"{one.node.lower()}\0{one.id}", one.id)
+            for one in rows_of(sessions.SESSIONS).values()
+        ],
     )
     pairs = rows_of(kv.PAIRS).values()
     yield kv.LOCKS, [kv.Lock(one.session, one.key) for one in pairs if one.session is not None]
     for indexes in MORE_INDEXES:
         yield from indexes(rows_of)
     queries = rows_of(query.QUERIES).values()
-    yield query.KEYS, [IndexRow(key, one.id) for one in queries for key in query.list_index_keys(one)]
+    yield (
+        query.KEYS,
+        [SecondaryIndexRow(key, one.id) for one in queries for key in query.list_secondary_index_keys(one)],
+    )

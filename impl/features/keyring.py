@@ -69,12 +69,12 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
     async def execute(self, server: ServerContext) -> list[PoolKeyringResult]:
         datacenter = server.identity().datacenter
         pools = server.pools[:1] if self.here_only else server.pools
-        asked = [self._query_pool(pool, datacenter) for pool in reversed(pools)]
+        asked = [self._run_in_gossip_pool(pool, datacenter) for pool in reversed(pools)]
         if not self.here_only:
-            asked += [self._query_datacenter(server, other) for other in server.datacenters()]
+            asked += [self._forward_to_datacenter(server, other) for other in server.datacenters()]
         return [ring for rings in await asyncio.gather(*asked) for ring in rings]
 
-    async def _query_pool(self, pool: GossipPool, datacenter: str) -> list[PoolKeyringResult]:
+    async def _run_in_gossip_pool(self, pool: GossipPool, datacenter: str) -> list[PoolKeyringResult]:
         try:
             answers = await pool.query(self.question, keys.encode_request(self.key), self.relay_factor)
         except TooLarge as too_large:
@@ -109,7 +109,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
         )
         return [ring]
 
-    async def _query_datacenter(self, server: ServerContext, datacenter: str) -> list[PoolKeyringResult]:
+    async def _forward_to_datacenter(self, server: ServerContext, datacenter: str) -> list[PoolKeyringResult]:
         there = msgspec.structs.replace(self, here_only=True, options=DEFAULT)
         options = msgspec.structs.replace(self.options, datacenter=datacenter)
         try:
@@ -154,7 +154,7 @@ async def _handle_keyring_request(exchange: Exchange) -> Response:
         _QUESTIONS[exchange.method],
         key,
         _parse_relay_factor(exchange),
-        _parse_local_only(exchange, listing),
+        _parse_local_only_parameter(exchange, listing),
         Options(token=exchange.token),
     )
     rings = (await exchange.request(operation, at_once=True)).result
@@ -187,7 +187,7 @@ _BOOLEANS: dict[str, bool] = dict.fromkeys(("1", "t", "T", "TRUE", "true", "True
 )
 
 
-def _parse_local_only(exchange: Exchange, listing: bool) -> bool:
+def _parse_local_only_parameter(exchange: Exchange, listing: bool) -> bool:
     text: Any = exchange.parameters.get("local-only", "")
     if text not in _BOOLEANS:
         raise HttpError(400, f"Error parsing local-only: {text!r} is neither true nor false")

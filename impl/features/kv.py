@@ -110,15 +110,15 @@ def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
 def list_keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list[str]]:
     """Return the query index and the keys that start with `prefix`, sorted.
 
-    With a separator, the keys are truncated as in `truncate_keys`.
+    With a separator, the keys are truncated as in `truncate_keys_at_separator`.
     """
     if not prefix:
-        return store[PAIRS].index, truncate_keys(store[PAIRS].keys(), prefix, separator)
+        return store[PAIRS].index, truncate_keys_at_separator(store[PAIRS].keys(), prefix, separator)
     index, pairs = get_tree(store, prefix)
-    return index, truncate_keys([pair.key for pair in pairs], prefix, separator)
+    return index, truncate_keys_at_separator([pair.key for pair in pairs], prefix, separator)
 
 
-def truncate_keys(keys: list[str], prefix: str, separator: str) -> list[str]:
+def truncate_keys_at_separator(keys: list[str], prefix: str, separator: str) -> list[str]:
     """Cut each key after the first separator that follows `prefix`, and drop duplicates."""
     if not separator:
         return keys
@@ -374,7 +374,7 @@ class Entry(msgspec.Struct, frozen=True, rename="pascal", gc=False):
     session: str | msgspec.UnsetType = msgspec.UNSET
 
 
-def to_entry(pair: Pair) -> Entry:
+def pair_to_json(pair: Pair) -> Entry:
     """Convert a pair to Consul's JSON form."""
     return Entry(
         pair.lock_index,
@@ -391,7 +391,7 @@ async def _handle_kv_request(exchange: Exchange) -> Response:
     key = parse_key(exchange.path)
     if exchange.method == "GET":
         return await _handle_kv_get(exchange, key)
-    done = await exchange.apply(await _build_command(exchange, key))
+    done = await exchange.apply(await _build_write_command(exchange, key))
     if isinstance(done, str):
         raise RequestFailed(f"raft apply failed: {done}")
     return exchange.respond_with_json(done)
@@ -410,7 +410,7 @@ async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
         tree = await exchange.request(List(key))
         if not tree.result:
             return Response(404, make_query_headers(tree))
-        return await exchange.respond_with_list(tree.result, to_entry, *make_query_headers(tree))
+        return await exchange.respond_with_list(tree.result, pair_to_json, *make_query_headers(tree))
     if not key:
         raise _make_missing_key_error()
     reply = await exchange.request(Get(key))
@@ -418,10 +418,10 @@ async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
         return Response(404, make_query_headers(reply))
     if "raw" in parameters:
         return Response(200, (*RAW_HEADERS, *make_query_headers(reply)), reply.result.value)
-    return exchange.respond_with_json([to_entry(reply.result)], *make_query_headers(reply))
+    return exchange.respond_with_json([pair_to_json(reply.result)], *make_query_headers(reply))
 
 
-async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
+async def _build_write_command(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
     """Build the command for a PUT or DELETE request."""
     parameters = exchange.parameters
     if exchange.method == "DELETE":
@@ -431,10 +431,14 @@ async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Comman
     if not key:
         raise _make_missing_key_error()
     if exchange.method == "DELETE":
-        return CompareAndDelete(key, _parse_number(parameters, "cas")) if "cas" in parameters else Delete(key)
+        return (
+            CompareAndDelete(key, _parse_unsigned_parameter(parameters, "cas"))
+            if "cas" in parameters
+            else Delete(key)
+        )
     refuse_conflict(parameters, "cas", "acquire", "release")
-    flags = _parse_number(parameters, "flags")
-    modify_index = _parse_number(parameters, "cas")
+    flags = _parse_unsigned_parameter(parameters, "flags")
+    modify_index = _parse_unsigned_parameter(parameters, "cas")
     value = await exchange.read_body(exchange.agent.config.kv_max_value_size)
     if "acquire" in parameters:
         return Acquire(key, value, parameters["acquire"], flags)
@@ -443,7 +447,7 @@ async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Comman
     return CompareAndSet(key, value, modify_index, flags) if "cas" in parameters else Set(key, value, flags)
 
 
-def _parse_number(parameters: Parameters, name: str) -> int:
+def _parse_unsigned_parameter(parameters: Parameters, name: str) -> int:
     """Parse an unsigned query parameter, or return 0 if it is absent."""
     text = parameters.get(name)
     if text is None:

@@ -152,7 +152,7 @@ def _root_to_json(root: RootCertificate, index: int) -> dict[str, Any]:
     }
 
 
-async def _respond_with_no_gateways(exchange: Exchange) -> Response:
+async def _respond_with_empty_gateway_list(exchange: Exchange) -> Response:
     reply = await exchange.request(ListConfigEntries())
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
@@ -180,8 +180,8 @@ FEATURE = Feature(
         "/v1/connect/intentions": Route(("GET", "POST"), _refuse_service_mesh_request),
         "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _refuse_service_mesh_request),
         "/v1/discovery-chain/": Route(("GET", "POST"), _refuse_service_mesh_request),
-        "/v1/catalog/gateway-services/": Route(("GET",), _respond_with_no_gateways),
-        "/v1/health/ingress/": Route(("GET",), _respond_with_no_gateways),
+        "/v1/catalog/gateway-services/": Route(("GET",), _respond_with_empty_gateway_list),
+        "/v1/health/ingress/": Route(("GET",), _respond_with_empty_gateway_list),
         "/v1/peering/token": Route(("POST",), _refuse_peering_request),
         "/v1/peering/establish": Route(("POST",), _refuse_peering_request),
         "/v1/peering/": Route(("GET", "DELETE"), _refuse_peering_request),

@@ -46,7 +46,7 @@ def _read_runtime_gauges() -> dict[str, float]:
     }
 
 
-def _list_sample_metrics(exchange: Exchange) -> Iterator[Metric]:
+def _list_sampled_metrics(exchange: Exchange) -> Iterator[Metric]:
     for (name, values), sample in sorted(exchange.agent.samples.items()):
         texts = [value if isinstance(value, str) else _path_to_label(value) for value in values]
         yield Metric(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
@@ -64,7 +64,7 @@ async def _get_metrics(exchange: Exchange) -> Response:
         metrics = [
             *(("gauge", Metric(name, {}, value)) for name, value in sorted(gauges.items())),
             *(("counter", Metric(name, {}, count)) for name, count in sorted(counters.items())),
-            *(("summary", metric) for metric in _list_sample_metrics(exchange)),
+            *(("summary", metric) for metric in _list_sampled_metrics(exchange)),
         ]
         return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _format_prometheus(metrics))
     return exchange.respond_with_json(
@@ -78,7 +78,7 @@ async def _get_metrics(exchange: Exchange) -> Response:
                 {"Name": name, "Count": count, "Sum": count, "Labels": {}}
                 for name, count in sorted(counters.items())
             ],
-            "Samples": [_sample_to_json(metric) for metric in _list_sample_metrics(exchange)],
+            "Samples": [_sample_to_json(metric) for metric in _list_sampled_metrics(exchange)],
         }
     )
 

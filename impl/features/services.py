@@ -301,20 +301,20 @@ async def _register_service(exchange: Exchange) -> Response:
     service = given.to_service(config.node_name)
     authority = await exchange.resolve_token()
     authority.require(WRITE, "service", service.name)
-    _require_service_write(exchange, authority, service.id)
+    _authorize_service_write(exchange, authority, service.id)
     token = given.token or exchange.request_token
     await exchange.agent.local.register(service, probes, token, alone=alone)
-    return await _respond_after_sync(exchange)
+    return await _respond_after_catalog_sync(exchange)
 
 
-def _require_service_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
+def _authorize_service_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
     """Require write access to the local service with this id, if it exists. Raises PermissionDenied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
         authority.require(WRITE, "service", known.name)
 
 
-def _require_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
+def _authorize_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
     """Require write access to the service or node of a local check, if the check exists.
 
     Raises PermissionDenied.
@@ -326,7 +326,7 @@ def _require_check_write(exchange: Exchange, authority: Authorizer, id_: str) ->
         authority.require(WRITE, "node", exchange.agent.config.node_name)
 
 
-async def _respond_after_sync(exchange: Exchange) -> Response:
+async def _respond_after_catalog_sync(exchange: Exchange) -> Response:
     """Wait briefly for the change to reach the catalog, then return status 200."""
     await exchange.agent.local.wait_for_sync()
     return Response(200)
@@ -334,10 +334,10 @@ async def _respond_after_sync(exchange: Exchange) -> Response:
 
 async def _deregister_service(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
-    _require_service_write(exchange, await exchange.resolve_token(), id_)
+    _authorize_service_write(exchange, await exchange.resolve_token(), id_)
     if not await exchange.agent.local.deregister(id_):
         raise _make_unknown_id_error("service", id_)
-    return await _respond_after_sync(exchange)
+    return await _respond_after_catalog_sync(exchange)
 
 
 def _make_unknown_id_error(what: str, id_: str) -> HttpError:
@@ -375,14 +375,17 @@ async def _get_service(exchange: Exchange) -> Response:
         async with asyncio.timeout(wait_ns / 1e9):
             while known:
                 change = exchange.agent.local.next_change
-                if _add_content_hash(await _read_service_json(exchange, id_))["ContentHash"] != known:
+                if (
+                    _add_content_hash(await _authorize_and_get_service_json(exchange, id_))["ContentHash"]
+                    != known
+                ):
                     break
                 await exchange.await_while_connected(change.wait())
-    shown = _add_content_hash(await _read_service_json(exchange, id_))
+    shown = _add_content_hash(await _authorize_and_get_service_json(exchange, id_))
     return exchange.respond_with_json(shown, (b"x-consul-contenthash", shown["ContentHash"].encode()))
 
 
-async def _read_service_json(exchange: Exchange, id_: str) -> dict[str, Any]:
+async def _authorize_and_get_service_json(exchange: Exchange, id_: str) -> dict[str, Any]:
     one = exchange.agent.local.services.get(id_)
     if one is None:
         raise HttpError(404, f"unknown service ID: {id_}")
@@ -401,8 +404,8 @@ async def _set_service_maintenance(exchange: Exchange) -> Response:
     enable = _parse_enable_parameter(exchange)
     if id_ not in exchange.agent.local.services:
         raise _make_unknown_id_error("service", id_)
-    _require_service_write(exchange, await exchange.resolve_token(), id_)
-    return await _set_maintenance(
+    _authorize_service_write(exchange, await exchange.resolve_token(), id_)
+    return await _add_or_remove_maintenance_check(
         exchange,
         maintenance.build_service_maintenance_check(id_, exchange.parameters.get("reason", "")),
         enable,
@@ -410,19 +413,19 @@ async def _set_service_maintenance(exchange: Exchange) -> Response:
 
 
 async def _set_node_maintenance(exchange: Exchange) -> Response:
-    return await _set_maintenance(
+    return await _add_or_remove_maintenance_check(
         exchange,
         maintenance.build_node_maintenance_check(exchange.parameters.get("reason", "")),
         _parse_enable_parameter(exchange),
     )
 
 
-async def _set_maintenance(exchange: Exchange, check: CheckSpec, enable: bool) -> Response:
+async def _add_or_remove_maintenance_check(exchange: Exchange, check: CheckSpec, enable: bool) -> Response:
     if not enable:
         await exchange.agent.local.remove_check(check.id)
     elif check.id not in exchange.agent.local.checks:  # otherwise the first reason stays
         await exchange.agent.local.add_check(check, exchange.request_token)
-    return await _respond_after_sync(exchange)
+    return await _respond_after_catalog_sync(exchange)
 
 
 def _parse_enable_parameter(exchange: Exchange) -> bool:
@@ -448,20 +451,20 @@ async def _register_check(exchange: Exchange) -> Response:
         raise HttpError(404, f'ServiceID "{given.service_id}" does not exist')
     authority = await exchange.resolve_token()
     if probe.service_id:
-        _require_service_write(exchange, authority, probe.service_id)
+        _authorize_service_write(exchange, authority, probe.service_id)
     else:
         authority.require(WRITE, "node", exchange.agent.config.node_name)
-    _require_check_write(exchange, authority, probe.id)
+    _authorize_check_write(exchange, authority, probe.id)
     await known.add_check(probe, given.token or exchange.request_token)
-    return await _respond_after_sync(exchange)
+    return await _respond_after_catalog_sync(exchange)
 
 
 async def _deregister_check(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
-    _require_check_write(exchange, await exchange.resolve_token(), id_)
+    _authorize_check_write(exchange, await exchange.resolve_token(), id_)
     if not await exchange.agent.local.remove_check(id_):
         raise _make_unknown_id_error("check", id_)
-    return await _respond_after_sync(exchange)
+    return await _respond_after_catalog_sync(exchange)
 
 
 async def _list_checks(exchange: Exchange) -> Response:
@@ -479,53 +482,55 @@ def _can_read_check(authority: Authorizer, check: Mapping[str, Any]) -> bool:
 
 
 async def _mark_check_passing(exchange: Exchange) -> Response:
-    return await _set_ttl_status(exchange, PASSING, exchange.parameters.get("note", ""))
+    return await _set_ttl_check_status(exchange, PASSING, exchange.parameters.get("note", ""))
 
 
 async def _mark_check_warning(exchange: Exchange) -> Response:
-    return await _set_ttl_status(exchange, WARNING, exchange.parameters.get("note", ""))
+    return await _set_ttl_check_status(exchange, WARNING, exchange.parameters.get("note", ""))
 
 
 async def _mark_check_critical(exchange: Exchange) -> Response:
-    return await _set_ttl_status(exchange, CRITICAL, exchange.parameters.get("note", ""))
+    return await _set_ttl_check_status(exchange, CRITICAL, exchange.parameters.get("note", ""))
 
 
 async def _update_check(exchange: Exchange) -> Response:
     given = await body.read(exchange, CheckUpdateBody)
     if given.status not in (PASSING, WARNING, CRITICAL):
         raise HttpError(400, f"Invalid check status: '{given.status}'")
-    return await _set_ttl_status(exchange, given.status, given.output)
+    return await _set_ttl_check_status(exchange, given.status, given.output)
 
 
-async def _set_ttl_status(exchange: Exchange, status: str, output: str) -> Response:
+async def _set_ttl_check_status(exchange: Exchange, status: str, output: str) -> Response:
     id_ = parse_key(exchange.path)
     if id_ not in exchange.agent.local.checks:
         raise _make_unknown_id_error("check", id_)
-    _require_check_write(exchange, await exchange.resolve_token(), id_)
+    _authorize_check_write(exchange, await exchange.resolve_token(), id_)
     if not exchange.agent.local.update_ttl_check(id_, status, output):
         raise HttpError(400, f'CheckID "{id_}" does not have associated TTL')
-    return await _respond_after_sync(exchange)
+    return await _respond_after_catalog_sync(exchange)
 
 
 # --- Local service health
 
 
-async def _get_health_by_id(exchange: Exchange) -> Response:
+async def _get_service_health_by_id(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     one = exchange.agent.local.services.get(id_)
     if one is None:
         nothing = {"AggregatedStatus": CRITICAL, "Checks": None, "Service": None}
         return _make_health_response(exchange, 404, f"ServiceId {id_} not found", nothing)
     (await exchange.resolve_token()).require(READ, "service", one.name)
-    status, shown = _aggregate_health(exchange, one)
+    status, shown = _aggregate_service_health(exchange, one)
     return _make_health_response(exchange, SEVERITY[status], status, shown)
 
 
-async def _get_health_by_name(exchange: Exchange) -> Response:
+async def _get_service_health_by_name(exchange: Exchange) -> Response:
     name = catalog.parse_name_from_path(exchange, "service")
     (await exchange.resolve_token()).require(READ, "service", name)
     found = [
-        _aggregate_health(exchange, one) for one in exchange.agent.local.services.values() if one.name == name
+        _aggregate_service_health(exchange, one)
+        for one in exchange.agent.local.services.values()
+        if one.name == name
     ]
     shown = [one for _, one in found]
     if not found:
@@ -547,7 +552,7 @@ def _make_health_response(exchange: Exchange, code: int, reason: str, shown: obj
     return exchange.respond_with_json(shown, why)._replace(status=code)
 
 
-def _aggregate_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
+def _aggregate_service_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
     checks = [check for check in exchange.agent.local.checks.values() if check.service_id in ("", one.id)]
     status = max((check.status for check in checks), key=SEVERITY.__getitem__, default=PASSING)
     if any(check.id.startswith(maintenance.MAINTENANCE_IDS) for check in checks):
@@ -574,7 +579,7 @@ FEATURE = Feature(
         "/v1/agent/check/warn/": Route(("PUT",), _mark_check_warning),
         "/v1/agent/check/fail/": Route(("PUT",), _mark_check_critical),
         "/v1/agent/check/update/": Route(("PUT",), _update_check),
-        "/v1/agent/health/service/id/": Route(("GET",), _get_health_by_id),
-        "/v1/agent/health/service/name/": Route(("GET",), _get_health_by_name),
+        "/v1/agent/health/service/id/": Route(("GET",), _get_service_health_by_id),
+        "/v1/agent/health/service/name/": Route(("GET",), _get_service_health_by_name),
     }
 )

@@ -76,7 +76,7 @@ class LockDelay(msgspec.Struct, frozen=True, array_like=True):
 
 
 SESSIONS = Schema("sessions", Session, attrgetter("id"))
-OF_NODES = Schema("sessions-of-nodes", catalog.IndexRow, attrgetter("key"), watched=False)
+OF_NODES = Schema("sessions-of-nodes", catalog.SecondaryIndexRow, attrgetter("key"), watched=False)
 """The index of session ids by node."""
 DELAYED = Schema("lock-delays", LockDelay, attrgetter("key"), watched=False)
 
@@ -130,7 +130,9 @@ class Create(Command[str], frozen=True, tag="create-session"):
             if check.status == catalog.CRITICAL:
                 return f"Check '{id_}' is in {check.status} state"
         store[SESSIONS].put(index, msgspec.structs.replace(session, create_index=index, modify_index=index))
-        store[OF_NODES].put(index, catalog.IndexRow(f"{session.node.lower()}\0{session.id}", session.id))
+        store[OF_NODES].put(
+            index, catalog.SecondaryIndexRow(f"{session.node.lower()}\0{session.id}", session.id)
+        )
         return ""
 
 

@@ -116,7 +116,7 @@ class TakeStaleSnapshot(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot
 # --- Restoring a snapshot
 
 
-class CheckRestore(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
+class RestorePreflight(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
     """A preflight request for a restore. It succeeds if there is a leader and the caller has permission."""
 
     async def execute(self, server: ServerContext) -> bool:
@@ -144,7 +144,7 @@ class DiscardRestoreParts(Command[bool], frozen=True, tag="discard-snapshot"):
 
 
 @dataclass(slots=True)
-class _PreparedState:
+class _DecodedSnapshotState:
     """A decoded state that is ready to be swapped in."""
 
     index: int
@@ -163,13 +163,13 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
 
     def prepare(self, store: Store, index: int) -> Iterator[None]:
         schemas = [table.schema for table in store.tables if table.schema is not PARTS]
-        ready = _PreparedState(index, {schema.name: {} for schema in schemas}, {})
+        ready = _DecodedSnapshotState(index, {schema.name: {} for schema in schemas}, {})
         parts = store[PARTS].list_rows_with_prefix(f"{self.restore}/")
         if len(parts) != self.parts:
             ready.failure = "it took too long, and its parts are gone: restore it again"
         else:
             try:
-                yield from _decode_state(schemas, b"".join([part.data for part in parts]), ready)
+                yield from _decode_state_in_steps(schemas, b"".join([part.data for part in parts]), ready)
             except GarbledSnapshot as error:  # the agent that verified it runs another version
                 ready.failure = f"the servers cannot read it: {error}"
         pairs = store[kv.PAIRS].iter_unsorted()
@@ -195,7 +195,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, Version(GONE, index))
-        _carry_over_lock_delays_and_indexes(store, index, held, ready.lock_indexes)
+        _preserve_lock_safety_after_restore(store, index, held, ready.lock_indexes)
         store.mark_all_tables_replaced()
         return ""
 
@@ -206,7 +206,9 @@ def _check_nesting_depth(table: str, rows: Sequence[Any]) -> None:
         raise GarbledSnapshot(catalog.TOO_DEEP)
 
 
-def _decode_state(schemas: Sequence[Schema[Any]], state: bytes, ready: _PreparedState) -> Iterator[None]:
+def _decode_state_in_steps(
+    schemas: Sequence[Schema[Any]], state: bytes, ready: _DecodedSnapshotState
+) -> Iterator[None]:
     """Decode a snapshot's `state` into the tables of `ready`, yielding between steps so that other work can
     run.
 
@@ -240,7 +242,7 @@ def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
     return found
 
 
-def _carry_over_lock_delays_and_indexes(
+def _preserve_lock_safety_after_restore(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
     """Adjust a newly restored state so that locks stay safe.
@@ -260,7 +262,7 @@ def _carry_over_lock_delays_and_indexes(
             store[kv.PAIRS].put(index, msgspec.structs.replace(pair, lock_index=lock_index))
 
 
-async def discard_abandoned_parts(leader: Leader) -> None:
+async def discard_abandoned_restores(leader: Leader) -> None:
     """Keep discarding the staged parts of restores that were never finished. This is a leader duty."""
     since_ns: dict[tuple[str, int], int] = {}
     while True:
@@ -287,7 +289,7 @@ async def _handle_save_request(exchange: Exchange) -> Response:
 
 async def _handle_restore_request(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
-    await exchange.request(CheckRestore(), at_once=True)
+    await exchange.request(RestorePreflight(), at_once=True)
     agent = exchange.agent
     await restore(await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
     return Response(200)
@@ -326,8 +328,8 @@ async def _handle_snapshot_request(exchange: Exchange) -> Response:
 
 FEATURE = Feature(
     tables=(PARTS,),
-    queries=(TakeSnapshot, TakeStaleSnapshot, CheckRestore),
+    queries=(TakeSnapshot, TakeStaleSnapshot, RestorePreflight),
     commands=(StageRestorePart, DiscardRestoreParts, Restore),
     routes={"/v1/snapshot": Route(("GET", "PUT"), _handle_snapshot_request)},
-    duties=(discard_abandoned_parts,),
+    duties=(discard_abandoned_restores,),
 )

@@ -162,24 +162,24 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
 def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
     key, expected = operation.key, operation.index
     if operation.verb == "set":  # fast path: most are sets, and a restart may replay 100,000
-        return _make_result_without_value(kv.put(store, index, key, operation.value, operation.flags))
+        return _make_kv_result_without_value(kv.put(store, index, key, operation.value, operation.flags))
     pair = store[kv.PAIRS].get(key)
     match operation.verb:
         case "cas":
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
                 raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
-            return _make_result_without_value(kv.get(store, key)[1])
+            return _make_kv_result_without_value(kv.get(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
                 raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
             _acquire_or_release_lock(store, index, operation, kv.Acquire, "lock is already held")
-            return _make_result_without_value(kv.get(store, key)[1])
+            return _make_kv_result_without_value(kv.get(store, key)[1])
         case "unlock":
             _acquire_or_release_lock(
                 store, index, operation, kv.Release, "lock isn't held, or is held by another session"
             )
-            return _make_result_without_value(kv.get(store, key)[1])
+            return _make_kv_result_without_value(kv.get(store, key)[1])
         case "get":
             if pair is None:
                 raise _OperationFailed(f"key {_quote(key)} doesn't exist")
@@ -197,7 +197,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
                     f"failed index check for key {_quote(key)}, "
                     f"current modify index {pair.modify_index} != {expected}"
                 )
-            return _make_result_without_value(pair)
+            return _make_kv_result_without_value(pair)
         case "check-session":
             if pair is None:
                 raise _OperationFailed(f"failed to check session, key {_quote(key)} doesn't exist")
@@ -206,7 +206,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
                     f"failed session check for key {_quote(key)}, "
                     f"current session {_quote(pair.session or '')} != {_quote(operation.session)}"
                 )
-            return _make_result_without_value(pair)
+            return _make_kv_result_without_value(pair)
         case "check-not-exists":
             if pair is not None:
                 raise _OperationFailed(f"key {_quote(key)} exists")
@@ -303,7 +303,7 @@ def _run_catalog_operation(
     return (CatalogResult(after, **{kind: there}),)
 
 
-def _make_result_without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
+def _make_kv_result_without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
     return () if pair is None else (msgspec.structs.replace(pair, value=b""),)
 
 
@@ -362,7 +362,7 @@ class _CheckOperation(msgspec.Struct, frozen=True):
         )
 
 
-class _TxnItem(msgspec.Struct, frozen=True):
+class _OperationJson(msgspec.Struct, frozen=True):
     """One element of a transaction's JSON array. Only the first field that is set is used."""
 
     kv: _KVOperation | None = None
@@ -371,15 +371,15 @@ class _TxnItem(msgspec.Struct, frozen=True):
     check: _CheckOperation | None = None
 
 
-class _TxnItems(msgspec.Struct, frozen=True):
-    items: tuple[_TxnItem, ...] = ()
+class _OperationListJson(msgspec.Struct, frozen=True):
+    items: tuple[_OperationJson, ...] = ()
 
 
-class _KVItem(msgspec.Struct, frozen=True, rename={"kv": "KV"}, forbid_unknown_fields=True):
+class _KVOnlyOperationJson(msgspec.Struct, frozen=True, rename={"kv": "KV"}, forbid_unknown_fields=True):
     kv: _KVOperation
 
 
-_decode_usual = msgspec.json.Decoder(list[_KVItem]).decode
+_decode_usual = msgspec.json.Decoder(list[_KVOnlyOperationJson]).decode
 """The fast path, twice as fast: only KV operations, with the usual spelling of field names."""
 
 
@@ -420,7 +420,7 @@ def _parse_operations(
     exchange: Exchange, given: bytes
 ) -> tuple[tuple[Operation, ...], tuple[OperationError, ...]]:
     """Parse a request body into operations, and the failures of those that are invalid. Raises HttpError."""
-    items = _decode_items(given)
+    items = _decode_operation_list(given)
     if len(items) > OPERATIONS_MAX:
         raise HttpError(413, f"Transaction contains too many operations ({len(items)} > {OPERATIONS_MAX})")
     operations: list[Operation] = []
@@ -443,14 +443,14 @@ def _parse_operations(
     return tuple(operations), tuple(failures)
 
 
-def _decode_items(given: bytes) -> Sequence[_TxnItem]:
+def _decode_operation_list(given: bytes) -> Sequence[_OperationJson]:
     """Decode a transaction's JSON array. Raises HttpError 400 if it is malformed."""
     try:
-        return [_TxnItem(one.kv) for one in _decode_usual(given)]
+        return [_OperationJson(one.kv) for one in _decode_usual(given)]
     except (msgspec.MsgspecError, UnicodeDecodeError):
         pass  # fall back to the case-insensitive decoder
     try:
-        return body.decode(b'{"items":' + given + b"}", _TxnItems).items
+        return body.decode(b'{"items":' + given + b"}", _OperationListJson).items
     except ValueError as error:
         raise _make_parse_error(error) from None
 
@@ -473,15 +473,15 @@ def _make_outcome_response(
     The fields of `about` are added to the JSON body. A read-only transaction passes its query metadata there.
     """
     if not outcome.failures:
-        results: list[dict[str, Any]] = [{"KV": kv.to_entry(pair)} for pair in outcome.pairs]
+        results: list[dict[str, Any]] = [{"KV": kv.pair_to_json(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):
-            results.insert(found.after, _row_to_json(exchange, found))
+            results.insert(found.after, _catalog_result_to_json(exchange, found))
         return exchange.respond_with_json({"Results": results, "Errors": None, **about})
     errors = [_ErrorJson(failed.operation, failed.what) for failed in outcome.failures]
     return exchange.respond_with_json({"Results": None, "Errors": errors, **about})._replace(status=409)
 
 
-def _row_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
+def _catalog_result_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
     if found.node is not None:
         return {"Node": catalog.node_to_json(exchange, found.node)}
     if found.service is not None:

@@ -10,7 +10,7 @@ import logging
 import msgspec
 
 from splitbrain.impl.features.catalog.members import SERVERS
-from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, get_version
+from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, get_last_change_index
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
@@ -35,7 +35,7 @@ class Usage(msgspec.Struct, frozen=True, rename="pascal"):
 
 class CountLocalUsage(Query[Usage], frozen=True, tag="Operator.Usage"):
     def execute(self, store: Store) -> tuple[int, Usage]:
-        index = get_version(store, ALL_SERVICES)
+        index = get_last_change_index(store, ALL_SERVICES)
         return index, store.result_cache.get("usage", index, lambda: count_usage(store))
 
 

@@ -71,7 +71,7 @@ def is_too_deep(value: Any) -> bool:
     return True
 
 
-def _merge_key(into: dict[str, Any], key: str, value: Any) -> None:
+def _set_or_extend_key(into: dict[str, Any], key: str, value: Any) -> None:
     """Set `key` to `value`. If the key is repeated, lists are concatenated and any other value is replaced.
 
     Raises ValueError if only one of the two values is a list.
@@ -263,9 +263,9 @@ class _Parser:
         self._depth = 0
 
     def parse_document(self) -> dict[str, Any]:
-        return self._parse_items("EOF")
+        return self._parse_assignments_and_blocks("EOF")
 
-    def _advance(self) -> _Token:
+    def _consume_token(self) -> _Token:
         """Consume and return the current token."""
         old, self._token = self._token, next(self._tokens)
         return old
@@ -273,7 +273,7 @@ class _Parser:
     def _make_error(self, why: str) -> HclError:
         return self._scanner.make_error(self._token.start, why)
 
-    def _parse_items(self, end: str) -> dict[str, Any]:
+    def _parse_assignments_and_blocks(self, end: str) -> dict[str, Any]:
         """Parse assignments and blocks until a token of kind `end`."""
         items: dict[str, Any] = {}
         while self._token.kind != end:
@@ -284,23 +284,23 @@ class _Parser:
                 value: Any = Blocks([self._parse_object()])
                 self._depth -= len(keys) - 1
             else:
-                self._advance()
+                self._consume_token()
                 value = self._parse_value()
             for key in reversed(keys[1:]):
                 value = Blocks([{key: value}])
             try:
-                _merge_key(items, keys[0], value)
+                _set_or_extend_key(items, keys[0], value)
             except ValueError as error:
                 raise self._scanner.make_error(start, str(error)) from None
             if self._token.kind == "COMMA":
-                self._advance()
+                self._consume_token()
         return items
 
     def _parse_keys(self) -> list[str]:
         """Parse the key and labels before "=" or "{"."""
         keys: list[str] = []
         while self._token.kind in ("IDENT", "STRING"):
-            keys.append(self._advance().value)
+            keys.append(self._consume_token().value)
         match self._token.kind:
             case "LBRACE" if keys:
                 return keys
@@ -324,7 +324,7 @@ class _Parser:
         """Parse the value of an assignment, or an element of a list."""
         match self._token.kind:
             case "NUMBER" | "FLOAT" | "BOOL" | "STRING" | "HEREDOC":
-                return self._advance().value
+                return self._consume_token().value
             case "LBRACE":
                 return Blocks([self._parse_object()])
             case "LBRACK":
@@ -333,7 +333,7 @@ class _Parser:
 
     def _parse_object(self) -> dict[str, Any]:
         self._enter_nested_value()
-        items = self._parse_items("RBRACE")
+        items = self._parse_assignments_and_blocks("RBRACE")
         self._leave_nested_value()
         return items
 
@@ -342,7 +342,7 @@ class _Parser:
         values: list[Any] = []
         while self._token.kind != "RBRACK":
             if self._token.kind == "COMMA":  # A trailing comma is allowed.
-                self._advance()
+                self._consume_token()
                 continue
             values.append(self._parse_object() if self._token.kind == "LBRACE" else self._parse_value())
             if self._token.kind not in ("COMMA", "RBRACK"):
@@ -356,11 +356,11 @@ class _Parser:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._make_error(TOO_DEEP)
-        self._advance()
+        self._consume_token()
 
     def _leave_nested_value(self) -> None:
         self._depth -= 1
-        self._advance()
+        self._consume_token()
 
 
 # --- JSON
@@ -398,7 +398,7 @@ def _reject_nan_or_infinity(constant: str) -> NoReturn:
 def _build_json_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     joined: dict[str, Any] = {}
     for key, value in pairs:
-        _merge_key(
+        _set_or_extend_key(
             joined, key, Blocks([value]) if isinstance(value, dict) else "" if value is None else value
         )
     return joined

@@ -111,7 +111,7 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
     sums = dict(_parse_checksums(files.pop(SUMS)))
     for name, content in files.items():
         digest = hashlib.sha256()
-        for piece in _split_chunks(content):
+        for piece in _split_into_chunks(content):
             digest.update(piece)
             await asyncio.sleep(0)
         if sums.get(name) != digest.hexdigest():
@@ -136,7 +136,7 @@ async def _decompress(archive: bytes) -> bytes:
     decompressor = zlib.decompressobj(GZIP)
     pieces, size = [], 0
     try:
-        for piece in _split_chunks(archive):
+        for piece in _split_into_chunks(archive):
             left: bytes | memoryview = piece
             while left:
                 pieces.append(decompressor.decompress(left, 4 * PIECE_BYTES))
@@ -178,6 +178,6 @@ def _parse_checksums(text: bytes) -> Iterator[tuple[str, str]]:
         yield name, digest
 
 
-def _split_chunks(data: bytes) -> Iterator[memoryview]:
+def _split_into_chunks(data: bytes) -> Iterator[memoryview]:
     view = memoryview(data)
     return (view[start : start + PIECE_BYTES] for start in range(0, len(data), PIECE_BYTES))

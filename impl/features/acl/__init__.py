@@ -9,11 +9,11 @@ an entry there; without one it requires `acl:write`. `endpoints` covers the agen
 
 from splitbrain.impl.features.acl import changes, leader_requests, queries
 from splitbrain.impl.features.acl.api import ROUTES
-from splitbrain.impl.features.acl.endpoints import guard_route
+from splitbrain.impl.features.acl.endpoints import add_acl_check_to_route
 from splitbrain.impl.features.acl.rows import TABLES
 from splitbrain.impl.features.feature import Feature
 
-__all__ = ["FEATURE", "guard_route"]
+__all__ = ["FEATURE", "add_acl_check_to_route"]
 
 FEATURE = Feature(
     tables=TABLES,

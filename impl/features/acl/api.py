@@ -44,7 +44,7 @@ NOT_FOUND = "ACL not found"
 Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 
-async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
+async def _decode_request_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
     """Decode the JSON request body as the struct type `kind`.
 
     Raises HttpError 400 if the body is invalid. `what` names the body in that error's message.
@@ -61,7 +61,7 @@ async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
 async def _bootstrap_acls(exchange: Exchange) -> Response:
     given = BootstrapBody()
     if exchange.get_content_length():
-        given = await _read_body(exchange, BootstrapBody, "Request")
+        given = await _decode_request_body(exchange, BootstrapBody, "Request")
     new_id = exchange.agent.new_id
     order = leader_requests.BootstrapTokens(new_id(), given.bootstrap_secret or new_id())
     try:
@@ -84,7 +84,7 @@ async def _list_tokens(exchange: Exchange) -> Response:
 
 
 async def _create_token(exchange: Exchange) -> Response:
-    given = await _read_body(exchange, TokenBody, "Token")
+    given = await _decode_request_body(exchange, TokenBody, "Token")
     return await _create_or_update_token(
         exchange, given, given.accessor_id or exchange.agent.new_id(), is_new=True
     )
@@ -108,7 +108,7 @@ async def _handle_token_request(exchange: Exchange) -> Response:
     if exchange.method == "PUT":
         if accessor.endswith("/clone"):
             return await _clone_token(exchange, accessor.removesuffix("/clone"))
-        given = await _read_body(exchange, TokenBody, "Token")
+        given = await _decode_request_body(exchange, TokenBody, "Token")
         if given.accessor_id not in ("", accessor):
             raise HttpError(400, "Token Accessor ID in URL and payload do not match")
         return await _create_or_update_token(
@@ -123,7 +123,7 @@ async def _handle_token_request(exchange: Exchange) -> Response:
         _raise_token_not_found()
     shown = token_to_json(reply.result)
     if "expanded" in exchange.parameters:
-        shown |= await _expand_token(exchange, reply.result)
+        shown |= await _fetch_expanded_token_fields(exchange, reply.result)
     return exchange.respond_with_json(shown, *make_query_headers(reply))
 
 
@@ -132,7 +132,7 @@ def _raise_token_not_found() -> NoReturn:
 
 
 async def _clone_token(exchange: Exchange, accessor: str) -> Response:
-    given = await _read_body(exchange, TokenBody, "Token")
+    given = await _decode_request_body(exchange, TokenBody, "Token")
     new_id = exchange.agent.new_id
     order = leader_requests.CloneToken(accessor, new_id(), new_id(), given.description)
     made = (await exchange.request(order, at_once=True)).result
@@ -148,7 +148,7 @@ async def _read_own_token(exchange: Exchange) -> Response:
     return exchange.respond_with_json(token_to_json(reply.result), *make_query_headers(reply))
 
 
-async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
+async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> dict[str, Any]:
     """Return the fields for `?expanded`: the token's roles, and its direct, inherited and synthetic
     policies."""
     roles: list[RoleView] = []
@@ -203,7 +203,7 @@ async def _list_policies(exchange: Exchange) -> Response:
 
 
 async def _create_policy(exchange: Exchange) -> Response:
-    given = await _read_body(exchange, PolicyBody, "Policy")
+    given = await _decode_request_body(exchange, PolicyBody, "Policy")
     if given.id:
         raise HttpError(400, "Cannot specify the ID when creating a new policy")
     return await _create_or_update_policy(exchange, given, "")
@@ -218,7 +218,7 @@ async def _create_or_update_policy(exchange: Exchange, given: PolicyBody, id_: s
 async def _handle_policy_request(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if exchange.method == "PUT":
-        given = await _read_body(exchange, PolicyBody, "Policy")
+        given = await _decode_request_body(exchange, PolicyBody, "Policy")
         if given.id not in ("", id_):
             raise HttpError(400, "Policy ID in URL and payload do not match")
         return await _create_or_update_policy(exchange, given, id_)
@@ -256,7 +256,7 @@ async def _create_role(exchange: Exchange) -> Response:
 
 
 async def _create_or_update_role(exchange: Exchange, id_: str) -> Response:
-    given = await _read_body(exchange, RoleBody, "Role")
+    given = await _decode_request_body(exchange, RoleBody, "Role")
     if given.id not in ("", id_):
         raise HttpError(400, "Role ID in URL and payload do not match")
     role = given.to_row(id_ or exchange.agent.new_id())

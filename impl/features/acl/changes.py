@@ -31,7 +31,7 @@ from splitbrain.impl.features.acl.rows import (
     find_role_by_name,
     make_name_key,
 )
-from splitbrain.impl.features.catalog import IndexRow, InvalidChange
+from splitbrain.impl.features.catalog import InvalidChange, SecondaryIndexRow
 from splitbrain.impl.state import Command, Schema, Store, Unsigned
 
 
@@ -83,7 +83,7 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
         elif old is None or old.is_expired(token.created_ns):
             raise InvalidChange(f'Cannot find token "{token.accessor}"')
         else:
-            token = _merge_token_update(old, token)
+            token = _carry_over_immutable_fields(old, token)
         token = msgspec.structs.replace(
             token,
             policies=_resolve_links(self.policies, "policy", POLICIES, store, find_policy_by_name),
@@ -92,11 +92,11 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
             modify_index=index,
         )
         store[TOKENS].put(index, token)
-        store[SECRETS].put(index, IndexRow(token.secret, token.accessor))
+        store[SECRETS].put(index, SecondaryIndexRow(token.secret, token.accessor))
         return token
 
 
-def _merge_token_update(old: Token, new: Token) -> Token:
+def _carry_over_immutable_fields(old: Token, new: Token) -> Token:
     """Return `new` with the immutable fields of `old`. Raises InvalidChange if `new` tries to change one."""
     if new.secret not in ("", old.secret):
         raise InvalidChange("Changing a token's SecretID is not permitted")
@@ -161,7 +161,7 @@ def _update_name_index(
         raise InvalidChange(taken)
     if old_name is not None and make_name_key(kind, old_name) != make_name_key(kind, name):
         store[NAMES].remove(index, make_name_key(kind, old_name))
-    store[NAMES].put(index, IndexRow(make_name_key(kind, name), id_))
+    store[NAMES].put(index, SecondaryIndexRow(make_name_key(kind, name), id_))
 
 
 class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):

@@ -73,7 +73,7 @@ NEEDS: Mapping[str, RequiredPermission | None] = {
 requires `agent:write`."""
 
 
-def guard_route(path: str, route: Route) -> Route:
+def add_acl_check_to_route(path: str, route: Route) -> Route:
     """Add an ACL check to a route under /v1/agent/. Other routes are returned unchanged.
 
     `NEEDS` gives the permission that each path requires, or None for no check. The default is `WRITES`.

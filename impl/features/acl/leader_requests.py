@@ -66,7 +66,7 @@ log = logging.getLogger("agent.acl")
 Result = TypeVar("Result")
 
 
-async def _propose(server: ServerContext, command: Command[Result | str]) -> Result:
+async def _propose_command(server: ServerContext, command: Command[Result | str]) -> Result:
     """Propose a command and return its result. Raises RequestFailed if it returns an error message."""
     done: Any = await server.driver.propose(encode_command(command))
     if isinstance(done, str):
@@ -126,7 +126,7 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
                 raise RequestFailed(f'Service identity "{one.service}" {why}')
         services, nodes = _validate_and_merge_identities(token.services, token.nodes, "token")
         token = msgspec.structs.replace(token, services=services, nodes=nodes, created_ns=now_ns)
-        return await _propose(server, PutToken(token, self.policies, self.roles, self.is_new))
+        return await _propose_command(server, PutToken(token, self.policies, self.roles, self.is_new))
 
     def _compute_expiration_ns(self, now_ns: int) -> int:
         """Return the new token's expiration time, or 0 for never. Raises RequestFailed if it is out of
@@ -180,7 +180,7 @@ class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClo
             created_ns=now_ns,
         )
         links = tuple(map(Link, old.policies)), tuple(map(Link, old.roles))
-        return await _propose(server, PutToken(clone, *links, is_new=True))
+        return await _propose_command(server, PutToken(clone, *links, is_new=True))
 
 
 class DeleteToken(LeaderRequest[bool], frozen=True, tag="ACL.TokenDelete"):
@@ -195,7 +195,7 @@ class DeleteToken(LeaderRequest[bool], frozen=True, tag="ACL.TokenDelete"):
             raise RequestFailed("Delete operation not permitted on the anonymous token")
         if server.driver.machine.store[TOKENS].get(self.accessor) is None:
             return False
-        return await _propose(server, RemoveTokens((self.accessor,)))
+        return await _propose_command(server, RemoveTokens((self.accessor,)))
 
 
 class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
@@ -225,7 +225,7 @@ class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapT
         token = Token(
             self.accessor, self.secret, "Bootstrap Token (Global Management)", created_ns=server.wall_ns()
         )
-        made = await _propose(server, PutFirstToken(token, reset_index))
+        made = await _propose_command(server, PutFirstToken(token, reset_index))
         log.info("ACL bootstrap completed")
         return made
 
@@ -252,7 +252,7 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
             language.parse(policy.rules)
         except language.PolicyError as error:
             raise RequestFailed(str(error)) from None
-        return await _propose(server, PutPolicy(policy, self.is_new))
+        return await _propose_command(server, PutPolicy(policy, self.is_new))
 
 
 def _validate_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
@@ -272,7 +272,7 @@ class DeletePolicy(LeaderRequest[bool], frozen=True, tag="ACL.PolicyDelete"):
     async def execute(self, server: ServerContext) -> bool:
         if self.id == MANAGEMENT_ID:
             raise RequestFailed("Delete operation not permitted on the builtin global-management policy")
-        return await _propose(server, RemovePolicy(self.id))
+        return await _propose_command(server, RemovePolicy(self.id))
 
 
 class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
@@ -287,7 +287,7 @@ class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
             raise RequestFailed("Role ID invalid UUID")
         services, nodes = _validate_and_merge_identities(role.services, role.nodes, "role")
         role = msgspec.structs.replace(role, services=services, nodes=nodes)
-        return await _propose(server, PutRole(role, self.policies, self.is_new))
+        return await _propose_command(server, PutRole(role, self.policies, self.is_new))
 
 
 class DeleteRole(LeaderRequest[bool], frozen=True, tag="ACL.RoleDelete"):
@@ -296,7 +296,7 @@ class DeleteRole(LeaderRequest[bool], frozen=True, tag="ACL.RoleDelete"):
     id: str
 
     async def execute(self, server: ServerContext) -> bool:
-        return await _propose(server, RemoveRole(self.id))
+        return await _propose_command(server, RemoveRole(self.id))
 
 
 ORDERS = (

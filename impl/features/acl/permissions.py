@@ -70,7 +70,7 @@ def _make_permission_check(
     return check_permission
 
 
-def _get_request_key(request: Any) -> str:
+def _get_kv_key_of_request(request: Any) -> str:
     key: str = request.key
     return key
 
@@ -78,14 +78,14 @@ def _get_request_key(request: Any) -> str:
 # --- Keys
 
 
-def _authorize_key_list(request: kv.List | kv.ListKeys, context: AclContext) -> None:
+def _authorize_kv_listing(request: kv.List | kv.ListKeys, context: AclContext) -> None:
     if context.lists_keys:
         context.authority.require(LIST, "key", request.prefix)
 
 
-def _authorize_tree_write(request: kv.DeleteTree, context: AclContext) -> None:
+def _authorize_kv_tree_delete(request: kv.DeleteTree, context: AclContext) -> None:
     if not context.authority.can_write_tree(request.prefix):
-        raise context.authority.make_denial(WRITE, "key", request.prefix)
+        raise context.authority.make_permission_denied_error(WRITE, "key", request.prefix)
 
 
 # --- Transactions
@@ -99,12 +99,12 @@ def find_denied_operations(operations: txn.Operations, context: AclContext) -> I
     registered = {(one.node, one.id): one.name for operation in operations if (one := operation.service)}
     for number, operation in enumerate(operations):
         try:
-            _authorize_operation(operation, context, registered)
+            _authorize_txn_operation(operation, context, registered)
         except (PermissionDenied, RequestFailed) as error:
             yield txn.OperationError(number, str(error))
 
 
-def _authorize_operation(
+def _authorize_txn_operation(
     operation: txn.Operation, context: AclContext, registered: Mapping[tuple[str, str], str]
 ) -> None:
     """Raise PermissionDenied or RequestFailed unless the caller may perform this operation of a transaction.
@@ -123,7 +123,7 @@ def _authorize_operation(
         if verb != "get":
             _authorize_check_write(operation.check, context, registered)
     elif verb == "delete-tree":
-        _authorize_tree_write(kv.DeleteTree(operation.key), context)
+        _authorize_kv_tree_delete(kv.DeleteTree(operation.key), context)
     elif verb in ("check-session", "check-index"):
         require(READ, "key", operation.key)
     elif verb not in ("get", "get-tree", "get-or-empty"):
@@ -177,16 +177,16 @@ def _authorize_register(request: catalog.Register, context: AclContext) -> None:
     if old is None or not (request.skip_node_update or catalog.is_same_row(old, request.node)):
         _authorize_node_write(request.node, context)
     for service in request.services:
-        _require_row_on_node(service, request.node)
+        _validate_row_belongs_to_node(service, request.node)
         _authorize_service_write(service, context)
     with_them = {service.id for service in request.services}
     for check in request.checks:
-        _require_row_on_node(check, request.node)
+        _validate_row_belongs_to_node(check, request.node)
         if check.service_id not in with_them:
             _authorize_check_write(check, context)
 
 
-def _require_row_on_node(row: Service | Check, node: Node) -> None:
+def _validate_row_belongs_to_node(row: Service | Check, node: Node) -> None:
     if row.node.lower() != node.name.lower():
         raise RequestFailed(
             f"Node '{row.node}' for '{row.id}' doesn't match register request node '{node.name}'"
@@ -249,7 +249,7 @@ _READS_OPERATOR, _WRITES_OPERATOR = (
     _make_permission_check(WRITE, "operator"),
 )
 _READS_ACL, _WRITES_ACL = _make_permission_check(READ, "acl"), _make_permission_check(WRITE, "acl")
-_WRITES_KEY = _make_permission_check(WRITE, "key", _get_request_key)
+_WRITES_KEY = _make_permission_check(WRITE, "key", _get_kv_key_of_request)
 
 
 def _authorize_keyring_operation(request: keyring.KeyringOperation, context: AclContext) -> None:
@@ -276,16 +276,16 @@ OPEN = frozenset(
 """The requests that need no permission, and not even a valid token."""
 
 PERMISSIONS: Mapping[type[Any], Permission] = {
-    kv.Get: _make_permission_check(READ, "key", _get_request_key),
-    kv.List: _authorize_key_list,
-    kv.ListKeys: _authorize_key_list,
+    kv.Get: _make_permission_check(READ, "key", _get_kv_key_of_request),
+    kv.List: _authorize_kv_listing,
+    kv.ListKeys: _authorize_kv_listing,
     kv.Set: _WRITES_KEY,
     kv.CompareAndSet: _WRITES_KEY,
     kv.Delete: _WRITES_KEY,
     kv.CompareAndDelete: _WRITES_KEY,
     kv.Acquire: _WRITES_KEY,
     kv.Release: _WRITES_KEY,
-    kv.DeleteTree: _authorize_tree_write,
+    kv.DeleteTree: _authorize_kv_tree_delete,
     kv.ReapTombstones: _deny_leader_only_command,
     txn.Read: lambda request, context: None,  # `find_denied_operations` authorizes each operation
     txn.Transaction: lambda request, context: None,
@@ -317,7 +317,12 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     # A snapshot contains every token.
     **dict.fromkeys((snapshot.TakeSnapshot, snapshot.TakeStaleSnapshot), _WRITES_ACL),
     **dict.fromkeys(
-        (snapshot.CheckRestore, snapshot.StageRestorePart, snapshot.DiscardRestoreParts, snapshot.Restore),
+        (
+            snapshot.RestorePreflight,
+            snapshot.StageRestorePart,
+            snapshot.DiscardRestoreParts,
+            snapshot.Restore,
+        ),
         _WRITES_ACL,
     ),
     acl.ReadToken: _READS_ACL,

@@ -141,7 +141,7 @@ class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
 
     def execute(self, store: Store) -> tuple[int, RoleView | None]:
         found = store[ROLES].get(self.id) if self.id else find_role_by_name(store, self.name)
-        return _get_roles_query_index(store), None if found is None else build_role_view(store, found)
+        return _get_index_for_role_queries(store), None if found is None else build_role_view(store, found)
 
 
 class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
@@ -152,10 +152,10 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
     def execute(self, store: Store) -> tuple[int, list[RoleView]]:
         found: list[Role] = store[ROLES].list_rows_with_prefix("")
         wanted = [role for role in found if self.policy in ("", *role.policies)]
-        return _get_roles_query_index(store), [build_role_view(store, role) for role in wanted]
+        return _get_index_for_role_queries(store), [build_role_view(store, role) for role in wanted]
 
 
-def _get_roles_query_index(store: Store) -> int:
+def _get_index_for_role_queries(store: Store) -> int:
     """Return the log index of the last change to any role or policy, which role queries report as their
     index.
 

@@ -12,7 +12,7 @@ from operator import attrgetter
 import msgspec
 
 from splitbrain.impl.features import integrity
-from splitbrain.impl.features.catalog import IndexRow
+from splitbrain.impl.features.catalog import SecondaryIndexRow
 from splitbrain.impl.state import Schema, Store
 
 MANAGEMENT_ID = "00000000-0000-0000-0000-000000000001"
@@ -132,11 +132,11 @@ class Bootstrap(msgspec.Struct, frozen=True, array_like=True):
 
 
 TOKENS = Schema("acl-tokens", Token, attrgetter("accessor"))
-SECRETS = Schema("acl-secrets", IndexRow, attrgetter("key"), watched=False)
+SECRETS = Schema("acl-secrets", SecondaryIndexRow, attrgetter("key"), watched=False)
 """A token's accessor id, by its secret."""
 POLICIES = Schema("acl-policies", Policy, attrgetter("id"))
 ROLES = Schema("acl-roles", Role, attrgetter("id"))
-NAMES = Schema("acl-names", IndexRow, attrgetter("key"))
+NAMES = Schema("acl-names", SecondaryIndexRow, attrgetter("key"))
 """The id of a policy or a role, by its name (`make_name_key`)."""
 BOOTSTRAP = Schema("acl-bootstrap", Bootstrap, lambda row: "", watched=False)
 
@@ -195,13 +195,16 @@ def build_role_view(store: Store, role: Role) -> RoleView:
     return RoleView(role, {policy.id: policy.name for policy in find_policies_by_ids(store, role.policies)})
 
 
-def _compute_expected_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
-    yield SECRETS, [IndexRow(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
-    policies = [IndexRow(make_name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
+def _compute_expected_secondary_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
+    yield SECRETS, [SecondaryIndexRow(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
+    policies = [
+        SecondaryIndexRow(make_name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()
+    ]
     yield (
         NAMES,
-        policies + [IndexRow(make_name_key("role", one.name), one.id) for one in rows_of(ROLES).values()],
+        policies
+        + [SecondaryIndexRow(make_name_key("role", one.name), one.id) for one in rows_of(ROLES).values()],
     )
 
 
-integrity.MORE_INDEXES.append(_compute_expected_indexes)
+integrity.MORE_INDEXES.append(_compute_expected_secondary_indexes)

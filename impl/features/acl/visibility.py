@@ -63,7 +63,9 @@ def _filter_rows(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[
     return left, len(left) < len(rows)
 
 
-def _make_item_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+def _make_single_result_filter(
+    may: Callable[[Authorizer, Any], bool],
+) -> Callable[[Any, AclContext], Filtered]:
     """Return an ACL filter for a query whose result is a single item.
 
     The filter replaces the item with None unless `may(authorizer, item)` is true.
@@ -87,7 +89,7 @@ def _make_list_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, 
 # --- Read permissions for each kind of row
 
 
-def _can_read_pair(authority: Authorizer, pair: kv.Pair) -> bool:
+def _can_read_kv_pair(authority: Authorizer, pair: kv.Pair) -> bool:
     return authority.is_allowed(READ, "key", pair.key)
 
 
@@ -138,7 +140,7 @@ def _filter_node_services(result: NodeContents | None, context: AclContext) -> F
     return NodeContents(result.node, tuple(services), tuple(checks)), fewer_services or fewer_checks
 
 
-def _filter_address_lookup(result: AddressOwner | None, context: AclContext) -> Filtered:
+def _filter_address_owner(result: AddressOwner | None, context: AclContext) -> Filtered:
     hidden = result is not None and not context.authority.is_allowed(READ, result.kind, result.name)
     return (None if hidden else result), hidden
 
@@ -148,7 +150,7 @@ def _filter_address_lookup(result: AddressOwner | None, context: AclContext) -> 
 
 def filter_transaction_outcome(result: txn.Outcome, context: AclContext) -> Filtered:
     """Remove the pairs and rows that the caller may not read from a transaction's result."""
-    is_seen = [_can_read_pair(context.authority, pair) for pair in result.pairs]
+    is_seen = [_can_read_kv_pair(context.authority, pair) for pair in result.pairs]
     rows = tuple(
         msgspec.structs.replace(row, after=sum(is_seen[: row.after]))
         for row in result.rows
@@ -208,7 +210,7 @@ def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContex
 # --- Tokens
 
 
-def _filter_token(result: TokenView | None, context: AclContext) -> Filtered:
+def _redact_or_hide_token(result: TokenView | None, context: AclContext) -> Filtered:
     """Hide an expired token, and redact the secret unless the caller has `acl:write`."""
     if result is None or result.token.is_expired(context.now_ns):
         return None, False
@@ -217,12 +219,12 @@ def _filter_token(result: TokenView | None, context: AclContext) -> Filtered:
     return msgspec.structs.replace(result, token=msgspec.structs.replace(result.token, secret=HIDDEN)), False
 
 
-def _filter_own_token(result: TokenView | None, context: AclContext) -> Filtered:
+def _hide_expired_token(result: TokenView | None, context: AclContext) -> Filtered:
     return (None if result is None or result.token.is_expired(context.now_ns) else result), False
 
 
-def _filter_tokens(result: Sequence[TokenView], context: AclContext) -> Filtered:
-    shown = (_filter_token(one, context)[0] for one in result)
+def _redact_or_hide_tokens(result: Sequence[TokenView], context: AclContext) -> Filtered:
+    shown = (_redact_or_hide_token(one, context)[0] for one in result)
     return [one for one in shown if one is not None], False
 
 
@@ -232,28 +234,28 @@ def _return_unfiltered(result: Any, context: AclContext) -> Filtered:
 
 FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     kv.Get: _return_unfiltered,
-    kv.List: _make_list_filter(_can_read_pair),
+    kv.List: _make_list_filter(_can_read_kv_pair),
     txn.Read: filter_transaction_outcome,
     ListNodes: _make_list_filter(_can_read_node),
     ListServices: _filter_services,
     catalog.ListInstances: _make_list_filter(_can_read_instance),
     ListMeshEndpoints: _make_list_filter(_can_read_instance),
     catalog.GetNodeContents: _filter_node_services,
-    catalog.FindByAddress: _filter_address_lookup,
+    catalog.FindByAddress: _filter_address_owner,
     health.ListChecksInState: _make_list_filter(_can_read_check),
     coordinate.GetCoordinate: _return_unfiltered,
     coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
     near.GetDistances: _return_unfiltered,
-    sessions.Get: _make_item_filter(_can_read_session),
+    sessions.Get: _make_single_result_filter(_can_read_session),
     sessions.List: _make_list_filter(_can_read_session),
     prepared.Get: _filter_prepared_query,
     prepared.List: _filter_prepared_queries,
     ResolvePreparedQuery: _filter_prepared_query,
     GetAutopilot: _return_unfiltered,
     acl.ResolveToken: _return_unfiltered,
-    acl.ReadToken: _filter_token,
-    acl.ReadOwnToken: _filter_own_token,
-    acl.ListTokens: _filter_tokens,
+    acl.ReadToken: _redact_or_hide_token,
+    acl.ReadOwnToken: _hide_expired_token,
+    acl.ListTokens: _redact_or_hide_tokens,
     acl.ReadPolicy: _return_unfiltered,
     acl.ListPolicies: _return_unfiltered,
     acl.ReadRole: _return_unfiltered,
@@ -269,11 +271,15 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
 
 def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, list[str], bool]:
     index, pairs = kv.get_tree(context.store, asked.prefix)
-    left, filtered = _filter_rows(pairs, lambda pair: _can_read_pair(context.authority, pair))
-    return index, kv.truncate_keys([pair.key for pair in left], asked.prefix, asked.separator), filtered
+    left, filtered = _filter_rows(pairs, lambda pair: _can_read_kv_pair(context.authority, pair))
+    return (
+        index,
+        kv.truncate_keys_at_separator([pair.key for pair in left], asked.prefix, asked.separator),
+        filtered,
+    )
 
 
-def _execute_local_query_filtered(
+def _execute_and_filter_local_query(
     asked: ExecuteLocal, context: AclContext
 ) -> tuple[int, ExecuteResult | None, bool]:
     all_of_them = msgspec.structs.replace(asked, asked=msgspec.structs.replace(asked.asked, limit=0))
@@ -284,7 +290,7 @@ def _execute_local_query_filtered(
     return index, msgspec.structs.replace(found, instances=left), filtered
 
 
-def _execute_remote_query_filtered(
+def _execute_and_filter_remote_query(
     asked: ExecuteRemote, context: AclContext
 ) -> tuple[int, tuple[Instance, ...], bool]:
     index, found = msgspec.structs.replace(asked, limit=0).execute(context.store)
@@ -300,8 +306,8 @@ def _filter_instances(
 
 EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any, bool]]] = {
     kv.ListKeys: _list_visible_keys,
-    ExecuteLocal: _execute_local_query_filtered,
-    ExecuteRemote: _execute_remote_query_filtered,
+    ExecuteLocal: _execute_and_filter_local_query,
+    ExecuteRemote: _execute_and_filter_remote_query,
 }
 
 

@@ -20,15 +20,15 @@ from splitbrain.impl.features.catalog.rows import (
     SERVICE_IDS,
     SERVICES,
     VERSIONS,
-    IndexRow,
     Node,
+    SecondaryIndexRow,
     Version,
     get_check,
     get_service,
     is_nested_too_deeply,
-    join_key,
     list_node_checks,
     list_node_services,
+    make_composite_key,
 )
 from splitbrain.impl.records import CRITICAL, Check, Service
 from splitbrain.impl.state import Command, Store
@@ -46,12 +46,12 @@ NODE_REMOVED_HOOKS: list[Callable[[Store, int, str], None]] = []
 """Hooks that get the name of each removed node, within the same log entry."""
 
 
-def _record_change_index(store: Store, index: int, *keys: str) -> None:
+def _record_last_change_index(store: Store, index: int, *keys: str) -> None:
     for key in keys:
         store[VERSIONS].put(index, Version(key, index))
 
 
-def _record_node_change_index(store: Store, index: int, node: str) -> None:
+def _mark_node_changed(store: Store, index: int, node: str) -> None:
     """Record that a node and all its services changed at `index`, for blocking queries.
 
     Further calls for the same log entry do nothing. A service that the entry adds later records its own
@@ -61,7 +61,7 @@ def _record_node_change_index(store: Store, index: int, node: str) -> None:
     if whole is not None and whole.index == index:
         return
     names = {one.name.lower() for one in list_node_services(store, node)}
-    _record_change_index(
+    _record_last_change_index(
         store,
         index,
         f"all/{node.lower()}",
@@ -70,14 +70,14 @@ def _record_node_change_index(store: Store, index: int, node: str) -> None:
     )
 
 
-def _forget_change_index(store: Store, index: int, key: str) -> None:
+def _forget_last_change_index(store: Store, index: int, key: str) -> None:
     """Forget the last-change index of a removed node or service.
 
     Queries for it then report the index under the key `GONE`, which all removed nodes and services share.
     """
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
-    _record_change_index(store, index, GONE)
+    _record_last_change_index(store, index, GONE)
 
 
 def check_names(*names: str) -> None:
@@ -109,9 +109,9 @@ def put_node(store: Store, index: int, new: Node) -> None:
     created = index if old is None else old.create_index
     store[NODES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     if new.id:
-        store[NODE_IDS].put(index, IndexRow(new.id, new.name.lower()))
-    _record_change_index(store, index, ALL_NODES)
-    _record_node_change_index(store, index, new.name)
+        store[NODE_IDS].put(index, SecondaryIndexRow(new.id, new.name.lower()))
+    _record_last_change_index(store, index, ALL_NODES)
+    _mark_node_changed(store, index, new.name)
 
 
 def _is_node_alive(store: Store, node: str) -> bool:
@@ -133,11 +133,13 @@ def put_service(store: Store, index: int, new: Service) -> None:
             _remove_instance(store, index, old)
     created = index if old is None else old.create_index
     store[SERVICES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
-    store[SERVICE_IDS].put(index, IndexRow(join_key(new.node.lower(), new.id.lower()), new.name.lower()))
-    _record_change_index(
+    store[SERVICE_IDS].put(
+        index, SecondaryIndexRow(make_composite_key(new.node.lower(), new.id.lower()), new.name.lower())
+    )
+    _record_last_change_index(
         store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}"
     )
-    for one in store[CHECKS].list_rows_with_prefix(join_key(new.node.lower(), new.id.lower(), "")):
+    for one in store[CHECKS].list_rows_with_prefix(make_composite_key(new.node.lower(), new.id.lower(), "")):
         put_check(store, index, one)  # refresh its copy of the service's name and tags
 
 
@@ -154,31 +156,33 @@ def put_check(store: Store, index: int, new: Check) -> None:
         new = msgspec.structs.replace(new, service_name=of.name, service_tags=of.tags)
     old = get_check(store, new.node, new.id)
     if new.status == CRITICAL:
-        _notify_check_failed(store, index, new)
+        _run_failed_check_hooks(store, index, new)
     if old is not None:
         new = msgspec.structs.replace(new, create_index=old.create_index, modify_index=old.modify_index)
         if new == old:
             return
         if old.service_id != new.service_id:
             store[CHECKS].remove(index, CHECKS.key(old))
-            _record_check_change_index(store, index, old)
+            _mark_check_changed(store, index, old)
     created = index if old is None else old.create_index
     store[CHECKS].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
-    store[CHECK_IDS].put(index, IndexRow(join_key(new.node.lower(), new.id.lower()), new.service_id.lower()))
-    _record_check_change_index(store, index, new)
+    store[CHECK_IDS].put(
+        index, SecondaryIndexRow(make_composite_key(new.node.lower(), new.id.lower()), new.service_id.lower())
+    )
+    _mark_check_changed(store, index, new)
 
 
-def _record_check_change_index(store: Store, index: int, changed: Check) -> None:
-    _record_change_index(store, index, ALL_CHECKS)
+def _mark_check_changed(store: Store, index: int, changed: Check) -> None:
+    _record_last_change_index(store, index, ALL_CHECKS)
     if changed.service_id:
-        _record_change_index(
+        _record_last_change_index(
             store, index, f"service/{changed.service_name.lower()}", f"node/{changed.node.lower()}"
         )
     else:
-        _record_node_change_index(store, index, changed.node)
+        _mark_node_changed(store, index, changed.node)
 
 
-def _notify_check_failed(store: Store, index: int, fallen: Check) -> None:
+def _run_failed_check_hooks(store: Store, index: int, fallen: Check) -> None:
     for follow in CHECK_FAILED_HOOKS:
         follow(store, index, fallen.node, fallen.id)
 
@@ -188,31 +192,31 @@ def remove_check(store: Store, index: int, node: str, id_: str) -> None:
     old = get_check(store, node, id_)
     if old is not None:
         store[CHECKS].remove(index, CHECKS.key(old))
-        store[CHECK_IDS].remove(index, join_key(node.lower(), id_.lower()))
-        _record_check_change_index(store, index, old)
-        _notify_check_failed(store, index, old)
+        store[CHECK_IDS].remove(index, make_composite_key(node.lower(), id_.lower()))
+        _mark_check_changed(store, index, old)
+        _run_failed_check_hooks(store, index, old)
 
 
 def remove_service(store: Store, index: int, node: str, id_: str) -> None:
     old = get_service(store, node, id_)
     if old is None:
         return
-    for one in store[CHECKS].list_rows_with_prefix(join_key(node.lower(), id_.lower(), "")):
+    for one in store[CHECKS].list_rows_with_prefix(make_composite_key(node.lower(), id_.lower(), "")):
         remove_check(store, index, node, one.id)
     _remove_instance(store, index, old)
-    store[SERVICE_IDS].remove(index, join_key(node.lower(), id_.lower()))
-    _record_change_index(store, index, f"node/{node.lower()}")
+    store[SERVICE_IDS].remove(index, make_composite_key(node.lower(), id_.lower()))
+    _record_last_change_index(store, index, f"node/{node.lower()}")
 
 
 def _remove_instance(store: Store, index: int, old: Service) -> None:
     """Remove one service instance from `SERVICES`, and update the versions of its service name."""
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
-    _record_change_index(store, index, ALL_SERVICES)
-    if store[SERVICES].list_rows_with_prefix(join_key(name, "")):
-        _record_change_index(store, index, f"service/{name}")
+    _record_last_change_index(store, index, ALL_SERVICES)
+    if store[SERVICES].list_rows_with_prefix(make_composite_key(name, "")):
+        _record_last_change_index(store, index, f"service/{name}")
     else:
-        _forget_change_index(store, index, f"service/{name}")
+        _forget_last_change_index(store, index, f"service/{name}")
 
 
 def remove_node(store: Store, index: int, name: str) -> None:
@@ -227,10 +231,10 @@ def remove_node(store: Store, index: int, name: str) -> None:
     store[NODES].remove(index, name.lower())
     if old.id:
         store[NODE_IDS].remove(index, old.id)
-    _record_change_index(store, index, ALL_NODES)
+    _record_last_change_index(store, index, ALL_NODES)
     if store[VERSIONS].get(f"all/{name.lower()}") is not None:
         store[VERSIONS].remove(index, f"all/{name.lower()}")
-    _forget_change_index(store, index, f"node/{name.lower()}")
+    _forget_last_change_index(store, index, f"node/{name.lower()}")
     for follow in NODE_REMOVED_HOOKS:
         follow(store, index, name)
 

@@ -55,7 +55,7 @@ async def register_members(leader: Leader) -> None:
         members = {member.name.lower(): member for member in leader.members()}
         if now_ns >= look_at_all_ns:
             look_at_all_ns = now_ns + RECONCILE_INTERVAL_NS
-            absent_since_ns = _find_absent_nodes(leader.store, members, absent_since_ns, now_ns)
+            absent_since_ns = _find_nodes_missing_from_gossip(leader.store, members, absent_since_ns, now_ns)
             unsure = list(members.items())
         else:
             unsure = [(name, member) for name, member in members.items() if known.get(name) != member]
@@ -86,7 +86,7 @@ async def register_members(leader: Leader) -> None:
         await leader.clock.sleep(BATCH_DELAY_NS)
 
 
-def _find_absent_nodes(
+def _find_nodes_missing_from_gossip(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
     """Return the agents that are in the catalog but not among the gossip `members`, as a map from node name
@@ -119,7 +119,7 @@ def make_reconcile_command(store: Store, member: Member) -> Command[Any] | None:
         return Deregister(member.name, only_id=node.id)
     else:
         change = _make_member_registration(node, member)
-    return None if _is_registered(store, change) else change
+    return None if _is_already_in_catalog(store, change) else change
 
 
 def make_agent_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
@@ -146,7 +146,7 @@ def _make_member_registration(node: Node | None, member: Member) -> Register:
     return Register(new, services, (alive,), skip_node_update=not moved)
 
 
-def _is_registered(store: Store, change: Register) -> bool:
+def _is_already_in_catalog(store: Store, change: Register) -> bool:
     """Return whether the catalog already has everything in `change`."""
     node = store[NODES].get(change.node.name.lower())
     if node is None or (not change.skip_node_update and not is_same_row(node, change.node)):

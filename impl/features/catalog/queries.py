@@ -16,10 +16,10 @@ from splitbrain.impl.features.catalog.rows import (
     NODES,
     SERVICES,
     Node,
-    get_version,
-    join_key,
+    get_last_change_index,
     list_node_checks,
     list_node_services,
+    make_composite_key,
 )
 from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Query, Store
@@ -34,7 +34,7 @@ class Instance(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def json_cache(self) -> dict[Any, msgspec.Raw]:
-        """The cache of this instance's JSON encodings (see `catalog.make_cached_encoder`)."""
+        """The cache of this instance's JSON encodings (see `catalog.make_caching_instance_encoder`)."""
         return {}
 
 
@@ -48,7 +48,7 @@ class NodeContents(msgspec.Struct, frozen=True):
 
 class ListNodes(Query[list[Node]], frozen=True, tag="Catalog.ListNodes"):
     def execute(self, store: Store) -> tuple[int, list[Node]]:
-        return get_version(store, ALL_NODES), store[NODES].rows()
+        return get_last_change_index(store, ALL_NODES), store[NODES].rows()
 
 
 class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListServices"):
@@ -58,21 +58,21 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
 
     def execute(self, store: Store) -> tuple[int, dict[str, list[str]]]:
         if self.node_meta:
-            return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._compute_result(
-                store
-            )
-        index = get_version(store, ALL_SERVICES)
+            return max(
+                get_last_change_index(store, ALL_SERVICES), get_last_change_index(store, ALL_NODES)
+            ), self._compute_result(store)
+        index = get_last_change_index(store, ALL_SERVICES)
         return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._compute_result(store))
 
     def _compute_result(self, store: Store) -> dict[str, list[str]]:
         found: dict[str, dict[str, None]] = {}
         for one in store[SERVICES]:
-            if not self.node_meta or _has_meta(store[NODES].get(one.node.lower()), self.node_meta):
+            if not self.node_meta or _matches_node_meta(store[NODES].get(one.node.lower()), self.node_meta):
                 found.setdefault(one.name, {}).update(dict.fromkeys(one.tags))
         return {name: sorted(tags) for name, tags in found.items()}
 
 
-def _has_meta(node: Node | None, meta: Mapping[str, str]) -> bool:
+def _matches_node_meta(node: Node | None, meta: Mapping[str, str]) -> bool:
     return node is not None and node.meta.items() >= meta.items()
 
 
@@ -83,19 +83,21 @@ class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.Servic
 
     def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         name = f"service/{self.name.lower()}"
-        index = get_version(store, name)
+        index = get_last_change_index(store, name)
         return index, store.result_cache.get(name, index, lambda: self._compute_result(store))
 
     def _compute_result(self, store: Store) -> tuple[Instance, ...]:
-        found = store[SERVICES].list_rows_with_prefix(join_key(self.name.lower(), ""))
-        return tuple(_build_instance(store, one) for one in found)  # immutable, so it can be cached
+        found = store[SERVICES].list_rows_with_prefix(make_composite_key(self.name.lower(), ""))
+        return tuple(
+            _join_service_with_node_and_checks(store, one) for one in found
+        )  # immutable, so it can be cached
 
 
-def _build_instance(store: Store, one: Service) -> Instance:
+def _join_service_with_node_and_checks(store: Store, one: Service) -> Instance:
     node = store[NODES].get(one.node.lower())
     assert node is not None
-    of_the_node = store[CHECKS].list_rows_with_prefix(join_key(one.node.lower(), "", ""))
-    own = store[CHECKS].list_rows_with_prefix(join_key(one.node.lower(), one.id.lower(), ""))
+    of_the_node = store[CHECKS].list_rows_with_prefix(make_composite_key(one.node.lower(), "", ""))
+    own = store[CHECKS].list_rows_with_prefix(make_composite_key(one.node.lower(), one.id.lower(), ""))
     return Instance(node, one, (*of_the_node, *own))
 
 
@@ -105,9 +107,9 @@ class ListMeshEndpoints(Query[tuple[Instance, ...]], frozen=True, tag="Health.Co
     name: str
 
     def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
-        index = max(get_version(store, key) for key in (ALL_SERVICES, ALL_CHECKS, ALL_NODES))
+        index = max(get_last_change_index(store, key) for key in (ALL_SERVICES, ALL_CHECKS, ALL_NODES))
         found = (one for one in store[SERVICES] if self._is_mesh_endpoint(one))
-        return index, tuple(_build_instance(store, one) for one in found)
+        return index, tuple(_join_service_with_node_and_checks(store, one) for one in found)
 
     def _is_mesh_endpoint(self, one: Service) -> bool:
         if one.kind == "connect-proxy":
@@ -129,7 +131,7 @@ class GetNodeContents(Query[NodeContents | None], frozen=True, tag="Catalog.Node
     name: str
 
     def execute(self, store: Store) -> tuple[int, NodeContents | None]:
-        index = get_version(store, f"node/{self.name.lower()}")
+        index = get_last_change_index(store, f"node/{self.name.lower()}")
         node = store[NODES].get(self.name.lower())
         if node is None:
             return index, None
@@ -149,7 +151,7 @@ class FindByAddress(Query[AddressOwner | None], frozen=True, tag="Catalog.AtAddr
     address: str
 
     def execute(self, store: Store) -> tuple[int, AddressOwner | None]:
-        index = max(get_version(store, ALL_NODES), get_version(store, ALL_SERVICES))
+        index = max(get_last_change_index(store, ALL_NODES), get_last_change_index(store, ALL_SERVICES))
         for node in store[NODES]:
             if node.address == self.address:
                 return index, AddressOwner("node", node.name)

@@ -85,7 +85,7 @@ def check_to_json(one: Check) -> dict[str, Any]:
     }
 
 
-def make_cached_encoder(
+def make_caching_instance_encoder(
     exchange: Exchange, show: Callable[[Exchange, Instance], Mapping[str, Any]]
 ) -> Callable[[Instance], msgspec.Raw]:
     """Return a function that converts a service instance with `show`, and encodes the result as JSON.
@@ -137,7 +137,7 @@ def parse_node_meta(exchange: Exchange) -> dict[str, str]:
     return {name: value for name, _, value in wanted}
 
 
-async def select_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
+async def filter_and_sort_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
     """Filter instances by `?tag` and `?node-meta`, and sort them by `?near`."""
     meta, tags = parse_node_meta(exchange), {tag.lower() for tag in exchange.get_parameter_values("tag")}
     if meta or tags:
@@ -170,16 +170,16 @@ async def _list_instances(exchange: Exchange) -> Response:
     )
 
 
-async def _list_proxies(exchange: Exchange) -> Response:
+async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     return await _respond_with_instances(
         exchange, await exchange.request(ListMeshEndpoints(parse_name_from_path(exchange, "service")))
     )
 
 
 async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
-    chosen = await select_instances(exchange, reply.result)
+    chosen = await filter_and_sort_instances(exchange, reply.result)
     return await exchange.respond_with_filtered_list(
-        chosen, make_cached_encoder(exchange, _instance_to_flat_json), *make_query_headers(reply)
+        chosen, make_caching_instance_encoder(exchange, _instance_to_flat_json), *make_query_headers(reply)
     )
 
 
@@ -221,7 +221,7 @@ ROUTES = {
     "/v1/catalog/nodes": Route(("GET",), _list_nodes),
     "/v1/catalog/services": Route(("GET",), _list_services),
     "/v1/catalog/service/": Route(("GET",), _list_instances),
-    "/v1/catalog/connect/": Route(("GET",), _list_proxies),
+    "/v1/catalog/connect/": Route(("GET",), _list_mesh_endpoints),
     "/v1/catalog/node/": Route(("GET",), _get_node),
     "/v1/catalog/node-services/": Route(("GET",), _list_node_services),
 }

@@ -24,7 +24,7 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     modify_index: int = 0
 
 
-class IndexRow(msgspec.Struct, frozen=True, array_like=True):
+class SecondaryIndexRow(msgspec.Struct, frozen=True, array_like=True):
     """A row of a secondary index, which maps `key` to the `name` under which the indexed row is found.
 
     For example, the index of nodes by id maps a node's id to its key in `NODES`.
@@ -59,28 +59,28 @@ def _exceeds_nesting_depth(value: Any, than: int) -> bool:
     return not than or any(_exceeds_nesting_depth(one, than - 1) for one in within)
 
 
-def join_key(*parts: str) -> str:
+def make_composite_key(*parts: str) -> str:
     """Join the parts of a composite key with NUL, which no part may contain."""
     return "\0".join(parts)
 
 
 NODES = Schema("nodes", Node, lambda node: node.name.lower(), watched=False)
-NODE_IDS = Schema("node-ids", IndexRow, attrgetter("key"), watched=False)
+NODE_IDS = Schema("node-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
 SERVICES = Schema(
     "services",
     Service,
-    lambda one: join_key(one.name.lower(), one.node.lower(), one.id.lower()),
+    lambda one: make_composite_key(one.name.lower(), one.node.lower(), one.id.lower()),
     watched=False,
 )
-SERVICE_IDS = Schema("service-ids", IndexRow, attrgetter("key"), watched=False)
+SERVICE_IDS = Schema("service-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
 """A service's name, by its node and its id."""
 CHECKS = Schema(
     "checks",
     Check,
-    lambda one: join_key(one.node.lower(), one.service_id.lower(), one.id.lower()),
+    lambda one: make_composite_key(one.node.lower(), one.service_id.lower(), one.id.lower()),
     watched=False,
 )
-CHECK_IDS = Schema("check-ids", IndexRow, attrgetter("key"), watched=False)
+CHECK_IDS = Schema("check-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
 """The id of a check's service, by the check's node and id."""
 VERSIONS = Schema("catalog-versions", Version, attrgetter("key"))
 
@@ -88,33 +88,41 @@ ALL_NODES, ALL_SERVICES, ALL_CHECKS, GONE = "nodes", "services", "checks", "gone
 """Keys in `VERSIONS`: one for each list, and `GONE` for the last removal of a node or service."""
 
 
-def get_version(store: Store, key: str) -> int:
+def get_last_change_index(store: Store, key: str) -> int:
     row = store[VERSIONS].get(key) or store[VERSIONS].get(GONE)
     return 0 if row is None else row.index
 
 
 def get_service(store: Store, node: str, id_: str) -> Service | None:
     """Return the service instance with this id on a node, or None."""
-    named = store[SERVICE_IDS].get(join_key(node.lower(), id_.lower()))
-    return None if named is None else store[SERVICES].get(join_key(named.name, node.lower(), id_.lower()))
+    named = store[SERVICE_IDS].get(make_composite_key(node.lower(), id_.lower()))
+    return (
+        None
+        if named is None
+        else store[SERVICES].get(make_composite_key(named.name, node.lower(), id_.lower()))
+    )
 
 
 def list_node_services(store: Store, node: str) -> list[Service]:
     ids = [
         row.key.partition("\0")[2]
-        for row in store[SERVICE_IDS].list_rows_with_prefix(join_key(node.lower(), ""))
+        for row in store[SERVICE_IDS].list_rows_with_prefix(make_composite_key(node.lower(), ""))
     ]
     return [one for id_ in ids if (one := get_service(store, node, id_)) is not None]
 
 
 def list_node_checks(store: Store, node: str) -> list[Check]:
     """Return a node's own checks and those of its services."""
-    return store[CHECKS].list_rows_with_prefix(join_key(node.lower(), ""))
+    return store[CHECKS].list_rows_with_prefix(make_composite_key(node.lower(), ""))
 
 
 def get_check(store: Store, node: str, id_: str) -> Check | None:
-    named = store[CHECK_IDS].get(join_key(node.lower(), id_.lower()))
-    return None if named is None else store[CHECKS].get(join_key(node.lower(), named.name, id_.lower()))
+    named = store[CHECK_IDS].get(make_composite_key(node.lower(), id_.lower()))
+    return (
+        None
+        if named is None
+        else store[CHECKS].get(make_composite_key(node.lower(), named.name, id_.lower()))
+    )
 
 
 def is_same_row(old: Any, new: Any) -> bool:

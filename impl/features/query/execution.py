@@ -110,22 +110,22 @@ def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[Instan
     without = {tag[1:] for tag in tags if tag.startswith("!")}
     tags = {tag for tag in tags if not tag.startswith("!")}
 
-    def is_wanted(one: Instance) -> bool:
+    def matches_query(one: Instance) -> bool:
         own = {tag.lower() for tag in one.service.tags}
         return (
             not any(check.status in bad and check.id not in ignored for check in one.checks)
-            and _has_meta(one.node.meta, wanted.node_meta)
-            and _has_meta(one.service.meta, wanted.service_meta)
+            and _matches_meta_filter(one.node.meta, wanted.node_meta)
+            and _matches_meta_filter(one.service.meta, wanted.service_meta)
             and tags <= own
             and not without & own
         )
 
-    instances = [one for one in catalog.ListInstances(wanted.service).execute(store)[1] if is_wanted(one)]
+    instances = [one for one in catalog.ListInstances(wanted.service).execute(store)[1] if matches_query(one)]
     Random(seed).shuffle(instances)
     return instances
 
 
-def _has_meta(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
+def _matches_meta_filter(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
     return meta.items() >= (wanted or {}).items()
 
 

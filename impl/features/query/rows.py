@@ -9,7 +9,7 @@ from operator import attrgetter
 import msgspec
 
 from splitbrain.impl.features import sessions
-from splitbrain.impl.features.catalog import IndexRow
+from splitbrain.impl.features.catalog import SecondaryIndexRow
 from splitbrain.impl.features.query import templates
 from splitbrain.impl.features.query.templates import Template
 from splitbrain.impl.features.sessions import SESSIONS, Session
@@ -88,7 +88,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 QUERIES = Schema("prepared-queries", PreparedQuery, attrgetter("id"))
-KEYS = Schema("prepared-query-keys", IndexRow, attrgetter("key"), watched=False)
+KEYS = Schema("prepared-query-keys", SecondaryIndexRow, attrgetter("key"), watched=False)
 """The index of query ids by name, by template prefix, and by session."""
 
 
@@ -100,7 +100,7 @@ def _make_template_prefix_key(name: str) -> str:
     return f"template/{name.lower()}"
 
 
-def list_index_keys(query: PreparedQuery) -> list[str]:
+def list_secondary_index_keys(query: PreparedQuery) -> list[str]:
     keys = [_make_name_key(query.name)] if query.name else []
     keys += [_make_template_prefix_key(query.name)] if query.template.type else []
     return [*keys, *([f"session/{query.session}/{query.id}"] if query.session else [])]
@@ -144,7 +144,7 @@ def find_validation_error(query: PreparedQuery) -> str:
         return "Invalid prepared query: Targets cannot be populated with NearestN or Datacenters"
     if service.connect or service.peer or any(target.peer for target in failover.targets or ()):
         return "Invalid prepared query: Connect, Peer: there is no service mesh, and there are no peers"
-    wrong = _find_meta_error(service.node_meta or {}) or _find_ttl_error(query.dns.ttl)
+    wrong = _find_node_meta_error(service.node_meta or {}) or _find_ttl_error(query.dns.ttl)
     if wrong:
         return f"Invalid prepared query: {wrong}"
     try:
@@ -154,7 +154,7 @@ def find_validation_error(query: PreparedQuery) -> str:
     return ""
 
 
-def _find_meta_error(meta: dict[str, str]) -> str:
+def _find_node_meta_error(meta: dict[str, str]) -> str:
     if len(meta) > META_PAIRS_MAX:
         return f"Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
     for key, value in meta.items():
@@ -196,8 +196,8 @@ class Put(Command[str], frozen=True, tag="put-query"):
             _remove_query(store, index, old)
         created = index if old is None else old.create_index
         store[QUERIES].put(index, msgspec.structs.replace(query, create_index=created, modify_index=index))
-        for key in list_index_keys(query):
-            store[KEYS].put(index, IndexRow(key, query.id))
+        for key in list_secondary_index_keys(query):
+            store[KEYS].put(index, SecondaryIndexRow(key, query.id))
         return ""
 
 
@@ -208,13 +208,13 @@ def format_not_found_error(id_: str) -> str:
 def _find_conflict_error(store: Store, query: PreparedQuery) -> str:
     """Return an error message if the query's name is taken or its session has ended, and "" otherwise."""
 
-    def is_taken(key: str) -> bool:
+    def is_used_by_other_query(key: str) -> bool:
         other = store[KEYS].get(key)
         return other is not None and other.name != query.id
 
-    if query.name and is_taken(_make_name_key(query.name)):
+    if query.name and is_used_by_other_query(_make_name_key(query.name)):
         return f"name '{query.name}' aliases an existing query name"
-    if not query.name and query.template.type and is_taken(_make_template_prefix_key("")):
+    if not query.name and query.template.type and is_used_by_other_query(_make_template_prefix_key("")):
         return "a query template with an empty name already exists"
     if UUID.fullmatch(query.name) and store[QUERIES].get(query.name.lower()) is not None:
         return f"name '{query.name}' aliases an existing query ID"
@@ -225,7 +225,7 @@ def _find_conflict_error(store: Store, query: PreparedQuery) -> str:
 
 def _remove_query(store: Store, index: int, query: PreparedQuery) -> None:
     store[QUERIES].remove(index, query.id)
-    for key in list_index_keys(query):
+    for key in list_secondary_index_keys(query):
         store[KEYS].remove(index, key)
 
 

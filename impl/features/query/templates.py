@@ -52,7 +52,7 @@ def render(template: Template, prefix: str, name: str, service: Filled) -> Fille
         "agent.segment": "",
     }
 
-    def substitute(match: re.Match[str]) -> str:
+    def expand_placeholder(match: re.Match[str]) -> str:
         if match[0] == "$$":
             return "$"
         if match["group"]:
@@ -62,20 +62,25 @@ def render(template: Template, prefix: str, name: str, service: Filled) -> Fille
             raise ValueError(f"only match(N) and {', '.join(variables)} are known in ${{}}")
         return variables[match["variable"]]
 
-    def interpolate(value: Any, path: str) -> Any:
+    def expand_placeholders_recursively(value: Any, path: str) -> Any:
         match value:
             case str():
                 try:
-                    return _PART.sub(substitute, value)
+                    return _PART.sub(expand_placeholder, value)
                 except ValueError as error:
                     raise ValueError(f"Bad format '{value}' in {path}: {error}") from None
             case dict():
-                return {key: interpolate(one, f"{path}.{key}") for key, one in value.items()}
+                return {
+                    key: expand_placeholders_recursively(one, f"{path}.{key}") for key, one in value.items()
+                }
             case list() | tuple():
-                return [interpolate(one, f"{path}[{number}]") for number, one in enumerate(value)]
+                return [
+                    expand_placeholders_recursively(one, f"{path}[{number}]")
+                    for number, one in enumerate(value)
+                ]
         return value
 
-    values = interpolate(msgspec.to_builtins(service), "Service")
+    values = expand_placeholders_recursively(msgspec.to_builtins(service), "Service")
     if template.remove_empty_tags:
         values["Tags"] = [tag for tag in values["Tags"] or () if tag]
     return msgspec.convert(values, type(service))

@@ -97,7 +97,7 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
 
     stage("gone", 0)
     with pytest.raises(TimeoutError):
-        asyncio.run(snapshot.discard_abandoned_parts(cast(Any, Leader())))
+        asyncio.run(snapshot.discard_abandoned_restores(cast(Any, Leader())))
     assert {part.restore for part in machine.store[snapshot.PARTS]} == {"slow"}
     assert len(machine.store[snapshot.PARTS]) == 2 * snapshot.ABANDONED_NS // snapshot.POLL_NS
 
