@@ -419,7 +419,11 @@ async def _read_body(exchange: Exchange) -> bytes:
 def _parse_operations(
     exchange: Exchange, given: bytes
 ) -> tuple[tuple[Operation, ...], tuple[OperationError, ...]]:
-    """Parse a request body into operations, and the failures of those that are invalid. Raises HttpError."""
+    """Parse a transaction's request body. Return (operations, errors), with an error for each invalid
+    operation.
+
+    Raises HttpError if the whole request must be rejected, for example for too many operations.
+    """
     items = _decode_operation_list(given)
     if len(items) > OPERATIONS_MAX:
         raise HttpError(413, f"Transaction contains too many operations ({len(items)} > {OPERATIONS_MAX})")
