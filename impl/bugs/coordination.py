@@ -1,4 +1,7 @@
-"""Sessions, locks and services with one known bug each."""
+"""Sessions, locks and services with one known bug each.
+
+A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"""
 
 from __future__ import annotations
 

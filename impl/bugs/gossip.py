@@ -1,4 +1,7 @@
-"""Gossip cores with one known bug each."""
+"""Gossip cores with one known bug each.
+
+A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,8 @@ class ForgetsLaterDeaths(Gossip):
 
 
 class BelievesOldLife(Gossip):
-    """65. Alive overrides suspect and dead at the same incarnation."""
+    """65. A member accepts an alive update with an unchanged incarnation, so a stale update revives a suspect
+    or dead member (breaks SWIM section 4.2)."""
 
     def _is_alive_update_newer(self, node: Node, update: Alive) -> bool:
         return update.incarnation >= node.incarnation

@@ -1,4 +1,7 @@
-"""Raft cores with one known bug each."""
+"""Raft cores with one known bug each.
+
+A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"""
 
 from __future__ import annotations
 

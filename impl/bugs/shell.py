@@ -1,4 +1,7 @@
-"""Parts of an agent's I/O layer (its shell), with one known bug each."""
+"""Parts of an agent's I/O layer (its shell), with one known bug each.
+
+A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"""
 
 from __future__ import annotations
 
