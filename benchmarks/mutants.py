@@ -15,7 +15,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.support.mutants.document import IN_WHOLE_AGENTS, ON_REAL_PROCESSES, put, section
+from tests.support.mutants.document import IN_WHOLE_AGENTS, ON_REAL_PROCESSES, find_section, write_section
 from tests.support.mutants.grounds import Ground, System
 from tests.support.mutants.hunting import DRILLS, EQUIVALENT, MISSING, MUTANTS, HuntResult, Mutant, hunt
 
@@ -97,8 +97,8 @@ def main() -> int:
         arguments.output.parent.mkdir(parents=True, exist_ok=True)
         arguments.output.write_text("\n".join(parts))
         for heading in (IN_WHOLE_AGENTS, ON_REAL_PROCESSES):
-            if (others := section(before, heading)) is not None:
-                put(arguments.output, heading, others)
+            if (others := find_section(before, heading)) is not None:
+                write_section(arguments.output, heading, others)
     for name in missed:
         print("not as it should be:", name)
     return 1 if missed else 0

@@ -85,12 +85,12 @@ def go_through(faults: str, seeds: range) -> Tally:
         simulation = Simulation(seed, setting)
         try:
             simulation.run(duration_ns * MILLISECOND_NS)
-            simulation.converge(within_ns * MILLISECOND_NS)
+            simulation.heal_and_check_liveness(within_ns * MILLISECOND_NS)
         except (PropertyViolated, InvariantViolation) as violation:
             tally.failures.append(f"seed {seed}: {violation}\n    Simulation({seed}, {setting})")
         tally.virtual_ns += simulation.now_ns
         tally.events += simulation.events
-        tally.committed += simulation.committed
+        tally.committed += simulation.committed_index
         tally.reached += simulation.reached
     tally.processor_seconds = time.process_time() - start
     return tally

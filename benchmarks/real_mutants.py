@@ -22,7 +22,7 @@ from pathlib import Path
 
 from splitbrain.harness import store
 from tests.support.mutants import catalogue
-from tests.support.mutants.document import ON_REAL_PROCESSES, put
+from tests.support.mutants.document import ON_REAL_PROCESSES, write_section
 
 HEAD = """Here the same agents run as real processes (`netns`), under the faults of that world. All settings
 are defaults, except the number of nodes where given. *Runs* is the number of runs needed, up to three.
@@ -144,7 +144,7 @@ def main() -> int:
         return 0
     alarms = control(MUTANTS, options.runs)
     head = HEAD.format(control="; ".join(alarms) or "nothing")
-    put(options.output, ON_REAL_PROCESSES, f"{head}\n" + "\n".join(rows))
+    write_section(options.output, ON_REAL_PROCESSES, f"{head}\n" + "\n".join(rows))
     return 1 if alarms or any("not in" in one for one in rows) else 0
 
 

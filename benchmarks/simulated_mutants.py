@@ -21,7 +21,7 @@ from splitbrain.harness.simulation.scenario import encode
 from splitbrain.harness.simulation.shrink import RUNS_MAX, shrink
 from splitbrain.harness.simulation.sweep import SeedResult, run_seed
 from tests.support.mutants.catalogue import KEPT, MISSED, MUTANTS, Mutant
-from tests.support.mutants.document import IN_WHOLE_AGENTS, put
+from tests.support.mutants.document import IN_WHOLE_AGENTS, write_section
 
 FOUND = Path("tests/support/mutants/found")
 
@@ -90,7 +90,7 @@ def main() -> int:
         print(rows[-1], flush=True)
     if not options.names:
         table = "\n".join([*rows, "", MISSED])
-        put(options.output, IN_WHOLE_AGENTS, f"{HEAD.format(runs=options.runs)}\n{table}")
+        write_section(options.output, IN_WHOLE_AGENTS, f"{HEAD.format(runs=options.runs)}\n{table}")
     return 1 if any("not in" in one for one in rows) else 0
 
 

@@ -119,7 +119,7 @@ class CountsVotesOfNonvoters(Raft):
 class TimesOutAtOnce(Raft):
     """12. The election timeout is not random."""
 
-    def _draw_timeout_ns(self, timeout_ns: int) -> int:
+    def _randomize_timeout_ns(self, timeout_ns: int) -> int:
         return timeout_ns
 
 
@@ -191,10 +191,10 @@ class CountsItselfUnsynced(Raft):
 class KeepsConflictingEntries(Raft):
     """18. A follower keeps conflicting entries and appends the new ones after them."""
 
-    def _store_entries(self, entries: tuple[Entry, ...]) -> None:
+    def _append_missing_entries(self, entries: tuple[Entry, ...]) -> None:
         new = tuple(entry for entry in entries if entry.index > self._log.last_index)
         if new:
-            super()._store_entries(new)
+            super()._append_missing_entries(new)
 
 
 class IgnoresPreviousTerm(Raft):
@@ -227,7 +227,7 @@ class AppliesBeforeCommit(Raft):
 class DropsAcknowledgedSuffix(Raft):
     """29. A snapshot replaces the whole log, including acknowledged entries beyond it."""
 
-    def _has_snapshot_last_entry(self, message: InstallSnapshot) -> bool:
+    def _log_has_last_entry_of_snapshot(self, message: InstallSnapshot) -> bool:
         return False
 
 

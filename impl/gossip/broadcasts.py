@@ -52,13 +52,15 @@ class TransmitQueue:
         `on_done` is called when the message leaves the queue for any reason.
         """
         if name and (old := self._by_name.get(name)) is not None:
-            self._remove_and_notify(old)
+            self._finish_broadcast(old)
         self._serial += 1
         self._insert(_Broadcast(data, name, self._serial, 0, on_done))
         while self._depth_max is not None and len(self._keys) > self._depth_max:
-            self._remove_and_notify(self._by_serial[-self._keys[-1][2]])
+            self._finish_broadcast(self._by_serial[-self._keys[-1][2]])
 
-    def take_for_packet(self, bytes_free: int, overhead: int, limit: int, count_max: int) -> list[bytes]:
+    def take_broadcasts_for_packet(
+        self, bytes_free: int, overhead: int, limit: int, count_max: int
+    ) -> list[bytes]:
         """Return up to `count_max` messages for one packet, and count one transmission of each.
 
         The messages fit into `bytes_free`, including `overhead` bytes for each. A message is removed after
@@ -90,7 +92,7 @@ class TransmitQueue:
         # The callbacks run last, because they may queue new broadcasts.
         for broadcast in sent:
             if broadcast.transmits >= limit:
-                _notify_broadcast_done(broadcast)
+                _call_done_callback(broadcast)
         return taken
 
     def _insert(self, broadcast: _Broadcast) -> None:
@@ -105,11 +107,11 @@ class TransmitQueue:
         if broadcast.name:
             del self._by_name[broadcast.name]
 
-    def _remove_and_notify(self, broadcast: _Broadcast) -> None:
+    def _finish_broadcast(self, broadcast: _Broadcast) -> None:
         self._remove(broadcast)
-        _notify_broadcast_done(broadcast)
+        _call_done_callback(broadcast)
 
 
-def _notify_broadcast_done(broadcast: _Broadcast) -> None:
+def _call_done_callback(broadcast: _Broadcast) -> None:
     if broadcast.on_done is not None:
         broadcast.on_done()

@@ -189,7 +189,7 @@ class CoordinateCache:
         self._payload_of: Coordinate | None = None
 
     @property
-    def own(self) -> Coordinate:
+    def own_coordinate(self) -> Coordinate:
         return self._vivaldi.coordinate
 
     def encode_ack_payload(self) -> bytes:
@@ -198,7 +198,7 @@ class CoordinateCache:
         Go's msgpack decoder refuses msgspec's encoding of bytes. A coordinate has no bytes field, so msgspec
         can be used here.
         """
-        own = self.own
+        own = self.own_coordinate
         if self._payload_of is not own:
             self._payload, self._payload_of = bytes((PAYLOAD_VERSION,)) + _encode(own), own
         return self._payload
@@ -217,7 +217,7 @@ class CoordinateCache:
     def get(self, node: str) -> Coordinate | None:
         """Return the coordinate of `node`, or None if it has not reported one."""
         if node == self._name:
-            return self.own
+            return self.own_coordinate
         payload = self._payloads.get(node)
         return None if payload is None else _decode_coordinate(payload)
 

@@ -56,7 +56,7 @@ class _Probe:
 
 
 @dataclass(slots=True, eq=False)
-class _RelayedPing:
+class _PendingIndirectPing:
     """A pending ping that this node sent on behalf of another member's indirect probe."""
 
     requester: Address
@@ -88,15 +88,15 @@ class Memberlist(Swim):
         self._sequence = 0
         self._probe: _Probe | None = None
         self._probe_overdue = False
-        self._relays: dict[int, _RelayedPing] = {}
+        self._relays: dict[int, _PendingIndirectPing] = {}
         self._streams: dict[int, _PendingStream] = {}
         self._next_token = 0
         self._gossip_stopped_ns: int | None = None
         """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
         # Each ticker starts at a random offset, so that nodes started together do not stay in lockstep.
-        self._schedule_first_tick(config.probe_interval_ns, self._on_probe_timer)
-        self._schedule_first_tick(config.gossip_interval_ns, self._on_gossip_timer)
-        self._push_pull_timer = self._schedule_first_tick(
+        self._schedule_staggered_first_tick(config.probe_interval_ns, self._on_probe_timer)
+        self._schedule_staggered_first_tick(config.gossip_interval_ns, self._on_gossip_timer)
+        self._push_pull_timer = self._schedule_staggered_first_tick(
             config.push_pull_interval_ns, self._on_push_pull_timer
         )
 
@@ -116,7 +116,7 @@ class Memberlist(Swim):
     def take_effects(self) -> list[Effect]:
         """Return the effects since the last call, in order. This may change `deadline_ns`."""
         if self._gossip_stopped_ns is not None and self._has_broadcasts():
-            self._resume_gossip(self._gossip_stopped_ns)
+            self._restart_gossip_timer(self._gossip_stopped_ns)
         effects, self._effects = self._effects, []
         return effects
 
@@ -176,18 +176,18 @@ class Memberlist(Swim):
         self._advance_clock(now_ns)
         self._streams.pop(token).done(reason or "no answer")
 
-    def _schedule_first_tick(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
+    def _schedule_staggered_first_tick(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
         return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
     def _add_shared_nodes(self, nodes: Mapping[str, Node]) -> None:
-        """Add live members whose records are shared with other agents in this process (see `join_instantly`).
+        """Add live members whose records are shared with other agents in this process.
 
-        The push/pull interval is adjusted to the new size of the pool.
+        The push/pull interval is adjusted to the new size of the pool. See `join_pool_without_messages`.
         """
         self._table.add_shared_nodes(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
-        self._push_pull_timer = self._schedule_first_tick(interval_ns, self._on_push_pull_timer)
+        self._push_pull_timer = self._schedule_staggered_first_tick(interval_ns, self._on_push_pull_timer)
 
     def _advance_clock(self, now_ns: int) -> None:
         self._now = max(self._now, now_ns)
@@ -332,7 +332,7 @@ class Memberlist(Swim):
             case Ping():
                 self._answer_ping(message, source)
             case IndirectPing():
-                self._relay_ping(message, source)
+                self._handle_indirect_ping_request(message, source)
             case Ack():
                 self._receive_ack(message)
             case Nack():
@@ -347,7 +347,7 @@ class Memberlist(Swim):
                 rejected = {} if old else self._find_rejected_members([(message.node, message.meta)])
                 if message.node != self.name and message.node in rejected:
                     self._warn(f"ignoring an alive message for {message.node}: {rejected[message.node]}")
-                    self._declare_dead_if_replaced(message)
+                    self._declare_member_dead_if_replaced(message)
                 else:
                     self._handle_alive_update(message)
             case wire.Dead():
@@ -378,7 +378,7 @@ class Memberlist(Swim):
             and known.address == wire.unpack_address(update.address, update.port)
         )
 
-    def _declare_dead_if_replaced(self, update: wire.Alive | wire.NodeState) -> None:
+    def _declare_member_dead_if_replaced(self, update: wire.Alive | wire.NodeState) -> None:
         """Declare the member named in a rejected alive `update` dead, if a new node has replaced that member.
 
         It has been replaced if the update has the member's address but different metadata. The old record is
@@ -418,16 +418,16 @@ class Memberlist(Swim):
             ack = Ack(ping.sequence, self._encode_ack_payload())
             self._send(_get_reply_address(ping, source), wire.encode(ack), self._table.get(ping.source_node))
 
-    def _relay_ping(self, request: IndirectPing, source: Address) -> None:
+    def _handle_indirect_ping_request(self, request: IndirectPing, source: Address) -> None:
         """Ping the target of another member's indirect probe, using a local sequence number."""
         sequence = self._allocate_sequence_number()
-        self._relays[sequence] = _RelayedPing(
+        self._relays[sequence] = _PendingIndirectPing(
             requester=_get_reply_address(request, source),
             requester_name=request.source_node,
             sequence=request.sequence,
             timer=self._timers.call_at(
                 self._now + self.config.probe_timeout_ns,
-                partial(self._on_relay_timeout, sequence, request.nack),
+                partial(self._on_indirect_ping_timeout, sequence, request.nack),
             ),
         )
         address = wire.unpack_address(request.target, request.port)
@@ -435,7 +435,7 @@ class Memberlist(Swim):
             address, wire.encode(self._make_ping(sequence, request.node)), self._table.get(request.node)
         )
 
-    def _on_relay_timeout(self, sequence: int, nack: bool) -> None:
+    def _on_indirect_ping_timeout(self, sequence: int, nack: bool) -> None:
         relay = self._relays.pop(sequence)
         if nack:
             requester = self._table.get(relay.requester_name)
@@ -475,7 +475,9 @@ class Memberlist(Swim):
         if not self._has_broadcasts():
             return []
         limit = self._compute_retransmit_limit()
-        taken = self._broadcasts.take_for_packet(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
+        taken = self._broadcasts.take_broadcasts_for_packet(
+            bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max
+        )
         return taken + self._take_user_broadcasts(
             bytes_free - wire.compute_compound_size(taken), count_max - len(taken)
         )
@@ -497,7 +499,7 @@ class Memberlist(Swim):
                 return
             self._send_compound_packet(node.address, parts, node)
 
-    def _resume_gossip(self, since_ns: int) -> None:
+    def _restart_gossip_timer(self, since_ns: int) -> None:
         """Restart the stopped gossip timer. It next fires a whole number of gossip intervals after
         `since_ns`, the time at which it last fired."""
         interval_ns = self.config.gossip_interval_ns
@@ -542,12 +544,12 @@ class Memberlist(Swim):
 
     def _encode_push_pull(self, join: bool) -> bytes:
         """Return this node's full state, encoded as a push/pull message."""
-        nodes = tuple(node.to_wire() for node in self._table.nodes())
+        nodes = tuple(node.to_wire() for node in self._table.list_nodes())
         return wire.encode(PushPull(join, nodes, self._encode_user_state(join)))
 
     def _merge_remote_state(self, state: PushPull, source: Address) -> str:
         """Merge a peer's push/pull state. Return the reason if it is refused, and "" otherwise."""
-        error = self._find_version_conflict(state.nodes)
+        error = self._find_protocol_version_conflict(state.nodes)
         if error:
             return error
         nodes: Iterable[wire.NodeState] = state.nodes
@@ -569,7 +571,7 @@ class Memberlist(Swim):
             for node in alive:
                 if node.name in rejected:
                     self._warn(f"ignoring member {node.name} from {source[0]}: {rejected[node.name]}")
-                    self._declare_dead_if_replaced(node)
+                    self._declare_member_dead_if_replaced(node)
             nodes = [node for node in nodes if node.name not in rejected]
         self._merge_node_states(nodes)
         try:

@@ -31,14 +31,14 @@ from .table import Node
 from .timers import Timer
 from .wire import ALIVE
 
-__all__ = ["LAMPORT_STEP_MAX", "NAME_BYTES_MAX", "Gossip", "LamportClock", "join_instantly"]
+__all__ = ["LAMPORT_STEP_MAX", "NAME_BYTES_MAX", "Gossip", "LamportClock", "join_pool_without_messages"]
 
 NAME_BYTES_MAX = 128
 _PROTOCOL_RELAY = 5
 
 
 @dataclass(slots=True)
-class _OpenQuery:
+class _PendingQuery:
     """A query from this agent that is still collecting responses."""
 
     lamport_time: int
@@ -70,7 +70,7 @@ class Gossip(SerfMembership):
         self._events: list[EventBucket | None] = [None] * config.event_buffer
         self._event_time_min = 0
         self._recent_queries = queries.RecentQueries(config.event_buffer)
-        self._open_queries: dict[int, _OpenQuery] = {}
+        self._open_queries: dict[int, _PendingQuery] = {}
 
     # --- interface for the shell
 
@@ -100,7 +100,7 @@ class Gossip(SerfMembership):
         if len(encoded) > queries.BYTES_MAX:
             raise TooLarge(f"query {name!r} takes {len(encoded)} bytes, {queries.BYTES_MAX} are allowed")
         timer = self._timers.call_at(self._now + timeout_ns, partial(self._finish_query, id_))
-        self._open_queries[id_] = _OpenQuery(query.lamport_time, self._table.live_count, timer, {})
+        self._open_queries[id_] = _PendingQuery(query.lamport_time, self._table.live_count, timer, {})
         self._handle_query(encoded)
         return id_
 
@@ -142,13 +142,13 @@ class Gossip(SerfMembership):
         self._send(query.asker, wire.encode(wire.User(message)), self._table.get(query.asker_name))
         if 0 < query.relay_factor < len(self._records):
             relay = wire.encode(wire.User(queries.encode_relay(query.asker, query.asker_name, message)))
-            for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay_responses):
+            for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay_query_responses):
                 self._send(node.address, relay, node)
 
-    def _can_relay_responses(self, node: Node) -> bool:
+    def _can_relay_query_responses(self, node: Node) -> bool:
         return node is not self._me and node.state is ALIVE and node.versions[1] >= _PROTOCOL_RELAY
 
-    def _relay_response(self, payload: bytes) -> None:
+    def _relay_query_response(self, payload: bytes) -> None:
         """Forward a relayed response to the query's originator. Raises MalformedMessage."""
         to, name, message = queries.decode_relay(payload)
         self._send(to, wire.encode(wire.User(message)), self._table.get(name))
@@ -177,7 +177,7 @@ class Gossip(SerfMembership):
                     self._record_response(queries.decode_response(payload))
                     return
                 case queries.RELAY:
-                    self._relay_response(payload)
+                    self._relay_query_response(payload)
                     return
             message = serf_messages.decode(payload)
         except MalformedMessage as error:
@@ -197,9 +197,11 @@ class Gossip(SerfMembership):
 
     def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         limit = self._compute_retransmit_limit()
-        intents = self._intents_queue.take_for_packet(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
+        intents = self._intents_queue.take_broadcasts_for_packet(
+            bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max
+        )
         bytes_free -= wire.compute_compound_size(intents)
-        events = self._events_queue.take_for_packet(
+        events = self._events_queue.take_broadcasts_for_packet(
             bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max - len(intents)
         )
         return intents + events
@@ -268,7 +270,7 @@ class Gossip(SerfMembership):
                     )
 
 
-def join_instantly(cores: Sequence[Gossip]) -> None:
+def join_pool_without_messages(cores: Sequence[Gossip]) -> None:
     """Join the newly created agents `cores` into one pool in which all know each other, without exchanging
     messages.
 

@@ -158,7 +158,7 @@ class SerfMembership(Memberlist):
     @property
     def coordinate(self) -> Coordinate:
         """This agent's current network coordinate."""
-        return self._coordinates.own
+        return self._coordinates.own_coordinate
 
     def coordinate_of(self, name: str) -> Coordinate | None:
         """Return the coordinate that a member reported in its last ack, or None if it has reported none."""
@@ -193,12 +193,12 @@ class SerfMembership(Memberlist):
         self._clock.increment()
         self._handle_leave_intent(intent)
         if self._table.live_count <= 1:
-            self._announce_own_death()
+            self._broadcast_memberlist_leave()
             return
         self._leave_timer = self._timers.call_at(
-            self._now + self.config.broadcast_timeout_ns, self._announce_own_death
+            self._now + self.config.broadcast_timeout_ns, self._broadcast_memberlist_leave
         )
-        self._queue_broadcast(self._intents_queue, intent, on_done=self._announce_own_death)
+        self._queue_broadcast(self._intents_queue, intent, on_done=self._broadcast_memberlist_leave)
 
     def force_leave(self, name: str, prune: bool, now_ns: int) -> bool:
         """Broadcast a leave intent for the failed member `name`, so that all agents mark it as left. With
@@ -250,14 +250,14 @@ class SerfMembership(Memberlist):
             record.changed_ns = self._now
             self._failed.pop(node.name, None)
             self._left.pop(node.name, None)
-        self._copy_node_to_record(node, record)
+        self._update_record_from_node(node, record)
         self._emit_member_change("joined", record)
 
     def _on_member_metadata_changed(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
             record = self._records.get_mutable(node.name)
-            self._copy_node_to_record(node, record)
+            self._update_record_from_node(node, record)
             self._emit_member_change("updated", record)
 
     def _on_member_suspected(self, node: Node) -> None:
@@ -275,7 +275,7 @@ class SerfMembership(Memberlist):
         if record is None or record.status in ("left", "failed"):
             return
         record = self._records.get_mutable(node.name)
-        self._copy_node_to_record(node, record)
+        self._update_record_from_node(node, record)
         record.changed_ns = self._now
         if record.status == "leaving" or node.state is LEFT:
             record.status = "left"
@@ -286,7 +286,7 @@ class SerfMembership(Memberlist):
             self._failed[record.name] = record
             self._emit_member_change("failed", record)
 
-    def _copy_node_to_record(self, node: Node, record: _MemberRecord) -> None:
+    def _update_record_from_node(self, node: Node, record: _MemberRecord) -> None:
         record.address, record.versions, record.incarnation = node.address, node.versions, node.incarnation
         try:
             record.tags = serf_messages.decode_tags(node.meta)
@@ -317,7 +317,7 @@ class SerfMembership(Memberlist):
         self._clock.witness(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
-            return self._buffer_intent(intent)
+            return self._buffer_intent_if_newer(intent)
         if record.name == self.name and self._phase == "member":
             # An intent with an equal time is another agent's, and may have arrived first elsewhere. Refute it
             # too.
@@ -344,7 +344,7 @@ class SerfMembership(Memberlist):
         self._clock.witness(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
-            return self._buffer_intent(intent)
+            return self._buffer_intent_if_newer(intent)
         if intent.lamport_time <= record.status_time:
             return False
         record = self._records.get_mutable(intent.node)
@@ -356,7 +356,7 @@ class SerfMembership(Memberlist):
             )  # Observers that list only alive members need this event.
         return True
 
-    def _buffer_intent(self, intent: JoinIntent | LeaveIntent) -> bool:
+    def _buffer_intent_if_newer(self, intent: JoinIntent | LeaveIntent) -> bool:
         kept = self._buffered_intents.get(intent.node)
         if kept is not None and intent.lamport_time <= kept.intent.lamport_time:
             return False
@@ -399,7 +399,7 @@ class SerfMembership(Memberlist):
         if joining.pending == 0 and joining.succeeded and self._phase == "member":
             self._announce_join()
 
-    def _announce_own_death(self) -> None:
+    def _broadcast_memberlist_leave(self) -> None:
         """Broadcast this agent's death, after its leave intent was sent or timed out."""
         if self._leaving:
             return
@@ -457,15 +457,15 @@ class SerfMembership(Memberlist):
         alive = len(self._records) - len(self._failed) - len(self._left)
         probability = formulas.reconnect_probability(len(self._failed), alive)
         if self._phase != "member" or self._random.random() >= probability:
-            self._schedule_reconnect("")
+            self._schedule_next_reconnect("")
             return
         longest_ago_ns = min(record.tried_ns for record in self._failed.values())
         waiting = [record for record in self._failed.values() if record.tried_ns == longest_ago_ns]
         record = self._random.choice(waiting)
         record.tried_ns = self._now
-        self._start_push_pull(record.address, join=True, done=self._schedule_reconnect)
+        self._start_push_pull(record.address, join=True, done=self._schedule_next_reconnect)
 
-    def _schedule_reconnect(self, error: str) -> None:
+    def _schedule_next_reconnect(self, error: str) -> None:
         """Schedule the next attempt to reconnect to a failed member.
 
         `error` is the outcome of the previous attempt. It is ignored, because a failed member is expected to

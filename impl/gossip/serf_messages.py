@@ -167,8 +167,10 @@ def decode_state(data: bytes) -> UserState:
         raise fields.make_error("StatusLTimes", "is not a map of Lamport times")
     return UserState(
         lamport_time=_read_lamport_time(fields, "LTime"),
-        status_times=dict(zip(_decode_names(fields, "StatusLTimes", times), times.values(), strict=True)),
-        left=tuple(_decode_names(fields, "LeftMembers", _read_list(fields, "LeftMembers"))),
+        status_times=dict(
+            zip(_decode_utf8_names(fields, "StatusLTimes", times), times.values(), strict=True)
+        ),
+        left=tuple(_decode_utf8_names(fields, "LeftMembers", _read_list(fields, "LeftMembers"))),
         event_time=_read_lamport_time(fields, "EventLTime"),
         events=_decode_event_buffer(_read_list(fields, "Events")),
         query_time=_read_lamport_time(fields, "QueryLTime"),
@@ -224,7 +226,7 @@ def _read_list(fields: FieldReader, field: str) -> list[object]:
     return value
 
 
-def _decode_names(fields: FieldReader, field: str, values: Iterable[Any]) -> list[str]:
+def _decode_utf8_names(fields: FieldReader, field: str, values: Iterable[Any]) -> list[str]:
     try:
         return [value.decode() for value in values]
     except (AttributeError, UnicodeDecodeError):

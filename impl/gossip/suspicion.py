@@ -27,7 +27,7 @@ class Suspicion:
             self.confirmations, self._expected, self._min_ns, self._max_ns
         )
 
-    def confirm(self, accuser: str) -> bool:
+    def add_confirmation(self, accuser: str) -> bool:
         """Record that `accuser` also suspects the member, and return whether that counted as a confirmation.
 
         It does not count if this accuser is already known, or if all expected confirmations have arrived.

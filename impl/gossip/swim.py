@@ -120,7 +120,7 @@ class Swim:
 
     def _handle_alive_update(self, update: Alive) -> None:
         if update.node == self.name:
-            self._handle_alive_about_self(update)
+            self._handle_alive_update_about_self(update)
             return
         if update.versions[0] == 0 or update.versions[0] > update.versions[1]:
             self._warn(f"ignoring {update.node}: its protocol versions are {update.versions[:3]}")
@@ -172,7 +172,7 @@ class Swim:
         """Return whether an alive update has a higher incarnation than the known one (SWIM section 4.2)."""
         return update.incarnation > node.incarnation
 
-    def _handle_alive_about_self(self, update: Alive) -> None:
+    def _handle_alive_update_about_self(self, update: Alive) -> None:
         """Handle an alive update about this node. It may predate a restart, or come from a name conflict."""
         if self._leaving or update.incarnation < self._me.incarnation:
             return
@@ -205,7 +205,7 @@ class Swim:
     def _handle_suspect_update(self, update: Suspect) -> None:
         node = self._table.get(update.node)
         if node is self._me:
-            self._handle_accusation(update)
+            self._handle_accusation_against_self(update)
             return
         if node is None or update.incarnation < node.incarnation:
             return
@@ -214,7 +214,7 @@ class Swim:
         node.incarnation = update.incarnation
         pending = self._suspicion_timers.get(node.name)
         if pending is not None:
-            if pending.suspicion.confirm(update.accuser):
+            if pending.suspicion.add_confirmation(update.accuser):
                 self._broadcast(update)
                 pending.timer.cancel()
                 pending.timer = self._timers.call_at(
@@ -253,7 +253,7 @@ class Swim:
     def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)
         if node is self._me and not self._leaving:
-            self._handle_accusation(update)
+            self._handle_accusation_against_self(update)
             return
         if node is None or update.incarnation < node.incarnation:
             return
@@ -268,7 +268,7 @@ class Swim:
         self._table.set_state(node, LEFT if left else DEAD, self._now)
         self._on_member_dead_or_left(node)
 
-    def _handle_accusation(self, update: Suspect | Dead) -> None:
+    def _handle_accusation_against_self(self, update: Suspect | Dead) -> None:
         """Refute an update that says that this node is suspect or dead, unless this node is leaving.
 
         An update with an older incarnation was refuted before, and is ignored. But if it is more than
@@ -350,14 +350,14 @@ class Swim:
         """
         self._handle_suspect_update(Suspect(state.incarnation, state.name, self.name))
 
-    def _find_version_conflict(self, nodes: Iterable[NodeState]) -> str:
+    def _find_protocol_version_conflict(self, nodes: Iterable[NodeState]) -> str:
         """Return why the protocol versions of `nodes` and the known members conflict, or "" if they do not.
 
         Each live member's current version must be supported by all live members. This applies both to
         memberlist's protocol and to Serf's (the "delegate protocol").
         """
         known = {state.versions: state.name for state in nodes if state.state is ALIVE}
-        known |= {node.versions: node.name for node in self._table.nodes() if node.state is ALIVE}
+        known |= {node.versions: node.name for node in self._table.list_nodes() if node.state is ALIVE}
         if not known:
             return ""
         for protocol, first in (("protocol", 0), ("delegate protocol", 3)):

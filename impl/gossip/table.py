@@ -8,7 +8,7 @@ Rules
 2. A node is removed at the end of a round if it has been dead for longer than `gossip_to_the_dead_ns`, or has
    left for longer than `tombstone_timeout_ns`.
 3. Picking k random members takes O(k) time, as long as most members qualify.
-4. A node from `get`, `nodes`, `pick_random_nodes` or `pick_next_probe_target` may be shared with other
+4. A node from `get`, `list_nodes`, `pick_random_nodes` or `pick_next_probe_target` may be shared with other
    agents of this process. Call `get_mutable` before modifying it.
 
 Source: memberlist state.go `probe`, `resetNodes`; util.go `kRandomNodes`, `moveDeadNodes`.
@@ -100,7 +100,7 @@ class NodeTable:
     def get(self, name: str) -> Node | None:
         return self._by_name.get(name)
 
-    def nodes(self) -> tuple[Node, ...]:
+    def list_nodes(self) -> tuple[Node, ...]:
         return tuple(self._order)
 
     def add_shared_nodes(self, shared: Mapping[str, Node]) -> None:

@@ -194,7 +194,7 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
     """
     match message:
         case Ping():
-            fields = {"SeqNo": message.sequence, "Node": message.node} | _encode_source_fields(message)
+            fields = {"SeqNo": message.sequence, "Node": message.node} | _encode_ping_source_fields(message)
             return _PING + pack(fields)
         case IndirectPing():
             fields = {
@@ -204,7 +204,7 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
                 "Node": message.node,
                 "Nack": message.nack,
             }
-            return _INDIRECT_PING + pack(fields | _encode_source_fields(message))
+            return _INDIRECT_PING + pack(fields | _encode_ping_source_fields(message))
         case Ack():
             return _ACK + pack({"SeqNo": message.sequence, "Payload": message.payload or None})
         case Nack():
@@ -254,7 +254,7 @@ def encode_packet(parts: Sequence[bytes], checksum: bool) -> bytes:
     return body
 
 
-def _encode_source_fields(message: Ping | IndirectPing) -> dict[str, Any]:
+def _encode_ping_source_fields(message: Ping | IndirectPing) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if message.source_address:
         fields["SourceAddr"] = message.source_address

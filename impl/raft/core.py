@@ -117,7 +117,7 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
         if message.term // ERA != self.term // ERA and not self._should_accept_from_other_era(message):
             raise EraMismatch(f"{message.source} has term {message.term}, but {self.id} has {self.term}")
         self._now_ns = now_ns
-        if message.term > self.term and not self._handle_higher_term(message):
+        if message.term > self.term and not self._maybe_adopt_higher_term(message):
             return
         self._handlers[type(message)](message)
 

@@ -33,7 +33,7 @@ class HeartbeatMixin(ReplicationMixin):
                 self._become_follower(self.term)
                 return
             for progress in self._progress.values():
-                self._retry_follower_if_silent(progress)
+                self._recover_from_lost_messages(progress)
             self._heartbeat_ns = self._now_ns + self._config.heartbeat_interval_ns
             self._start_heartbeat_round()
         if self._now_ns >= self._commit_broadcast_ns:
@@ -44,7 +44,7 @@ class HeartbeatMixin(ReplicationMixin):
         waiting at this call are confirmed."""
         self._round += 1
         if self.has_committed_in_own_term:
-            self._reads.assign_to_round(self._round, self.commit_index)
+            self._reads.assign_reads_to_round(self._round, self.commit_index)
         for progress in self._progress.values():
             self._send_entries(progress, ())
         self._confirm_reads()
@@ -57,7 +57,7 @@ class HeartbeatMixin(ReplicationMixin):
             >= self._now_ns - self._config.leader_lease_timeout_ns
         )
 
-    def _retry_follower_if_silent(self, progress: Progress) -> None:
+    def _recover_from_lost_messages(self, progress: Progress) -> None:
         """Recover from lost messages to a follower.
 
         If the follower has not responded within the heartbeat timeout, go back to probing its log at the

@@ -87,7 +87,7 @@ class Progress:
         self.snapshot = snapshot
         self.snapshot_offset = 0
 
-    def is_snapshot_done(self, base_index: int) -> bool:
+    def can_stop_sending_snapshot(self, base_index: int) -> bool:
         """Return whether the leader can stop sending its snapshot to this follower.
 
         It can once the follower's match index has reached the snapshot's index, or `base_index`, the last
@@ -97,7 +97,7 @@ class Progress:
         assert self.snapshot is not None
         return self.match_index >= min(self.snapshot.index, base_index)
 
-    def record_sent(self, index: int) -> None:
+    def record_entries_sent(self, index: int) -> None:
         """Record that the entries up to `index` were sent, and assume that they will arrive."""
         self.next_index = index + 1
         self.in_flight.append(index)

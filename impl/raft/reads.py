@@ -20,7 +20,7 @@ class ReadQueue:
         self.in_flight: deque[tuple[int, int, list[int]]] = deque()
         """(round, read index, request ids) for each unconfirmed round, oldest first."""
 
-    def assign_to_round(self, heartbeat_round: int, index: int) -> None:
+    def assign_reads_to_round(self, heartbeat_round: int, index: int) -> None:
         """Assign the waiting reads to the heartbeat round that starts now, with `index` as their read
         index."""
         if self.waiting:

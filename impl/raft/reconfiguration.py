@@ -35,7 +35,7 @@ class ReconfigurationMixin(ReplicationMixin):
         first = Entry(1, 1, int(EntryKind.CONFIGURATION), encode_configuration(configuration))
         self._log.append(first)
         self._configurations.append(first)
-        self._use_latest_configuration()
+        self._switch_to_latest_configuration()
 
     def propose_configuration(self, change: ConfigurationChange, now_ns: int) -> int:
         """Append a changed configuration, which takes effect at once, and return its index.
@@ -81,5 +81,5 @@ class ReconfigurationMixin(ReplicationMixin):
     def _append_configuration(self, configuration: Configuration) -> int:
         index = self._append_entry(EntryKind.CONFIGURATION, encode_configuration(configuration))
         self._configurations.append(self._log.slice(index, index)[0])
-        self._use_latest_configuration()
+        self._switch_to_latest_configuration()
         return index

@@ -50,7 +50,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
                 progress.next_index, config.append_entries_max, config.append_bytes_max
             )
             self._send_entries(progress, entries)
-            progress.record_sent(entries[-1].index)
+            progress.record_entries_sent(entries[-1].index)
 
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
         """Send `entries` to a follower in an AppendEntries that starts at `progress.next_index`.
@@ -108,7 +108,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             progress.record_ack(index)
         state = progress.state
         if (state is PROBE and index >= progress.next_index - 1) or (
-            state is SNAPSHOT and progress.is_snapshot_done(self._log.base_index)
+            state is SNAPSHOT and progress.can_stop_sending_snapshot(self._log.base_index)
         ):
             progress.become_replicate()
         if index > self.commit_index:
@@ -155,7 +155,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             self._reject_append(message, max(hint, self.commit_index))
         else:
             if message.entries:
-                self._store_entries(message.entries)
+                self._append_missing_entries(message.entries)
             last_new_index = message.previous_index + len(message.entries)
             self._advance_commit_index(min(message.commit_index, last_new_index))
             self._acknowledge_append(message, last_new_index)
@@ -165,7 +165,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         names (Raft's consistency check)."""
         return self._log.term_at(message.previous_index) == message.previous_term
 
-    def _store_entries(self, entries: tuple[Entry, ...]) -> None:
+    def _append_missing_entries(self, entries: tuple[Entry, ...]) -> None:
         """Append those of `entries` that are not in the log yet.
 
         The log is truncated only at a conflicting entry. A delayed message may hold fewer entries than the
@@ -185,7 +185,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         log.extend(entries)
         # A generator would stop at the first configuration and skip the later ones.
         if any([self._configurations.append(entry) for entry in entries]):  # noqa: C419
-            self._use_latest_configuration()
+            self._switch_to_latest_configuration()
 
     def _truncate_log(self, first: int) -> None:
         """Drop the entries from index `first` on, which conflict with the leader's."""
@@ -195,7 +195,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             )
         self._log.truncate(first)
         if self._configurations.truncate(first):
-            self._use_latest_configuration()
+            self._switch_to_latest_configuration()
 
     def _acknowledge_append(self, message: AppendEntries, index: int) -> None:
         """Tell the leader that the logs match up to `index`, once those entries are on disk.

@@ -93,7 +93,7 @@ class RaftState:
 
         # As a candidate or pre-candidate.
         self._votes: dict[ServerId, bool] = {}
-        self._election_deadline_ns = now_ns + self._draw_timeout_ns(config.heartbeat_timeout_ns)
+        self._election_deadline_ns = now_ns + self._randomize_timeout_ns(config.heartbeat_timeout_ns)
         self._pre_vote_retry_ns = NEVER_NS
         self._is_timeout_extended = False
         """Whether the election timeout was extended after a pause, to read queued messages. It is extended
@@ -114,7 +114,7 @@ class RaftState:
         self.configuration = Configuration()
         self._quorum = 1
         self._is_voter = False
-        self._use_latest_configuration()
+        self._switch_to_latest_configuration()
         if self.term < self._log.last_term:
             raise self._make_invariant_violation(
                 f"the log ends with an entry of the later term {self._log.last_term}"
@@ -182,7 +182,7 @@ class RaftState:
             raise self._make_invariant_violation(f"entry {index} is committed but not in the log")
         self.commit_index = max(self.commit_index, index)
 
-    def _use_latest_configuration(self) -> None:
+    def _switch_to_latest_configuration(self) -> None:
         """Switch to the last configuration in the log, even if it is uncommitted (thesis section 4.1)."""
         was_voter = self._is_voter
         self.configuration = self._configurations.latest
@@ -212,9 +212,9 @@ class RaftState:
 
     def _restart_election_timer(self, timeout_ns: int) -> None:
         self._is_timeout_extended = False
-        self._election_deadline_ns = self._now_ns + self._draw_timeout_ns(timeout_ns)
+        self._election_deadline_ns = self._now_ns + self._randomize_timeout_ns(timeout_ns)
 
-    def _draw_timeout_ns(self, timeout_ns: int) -> int:
+    def _randomize_timeout_ns(self, timeout_ns: int) -> int:
         """Return a random timeout between `timeout_ns` and twice that. The randomness makes split votes
         rare and short (section 5.2)."""
         return timeout_ns + int(self._random.random() * timeout_ns)

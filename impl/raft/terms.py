@@ -43,7 +43,7 @@ class TermMixin(RaftState):
         is_answer = isinstance(message, AppendReply | SnapshotReply | PreVoteReply | VoteReply)
         return (is_new and not is_answer) or message.source in self._recovered
 
-    def _handle_higher_term(self, message: Message) -> bool:
+    def _maybe_adopt_higher_term(self, message: Message) -> bool:
         """Become a follower in the higher term of `message`, and return whether the message should be
         processed further.
 

@@ -36,7 +36,7 @@ class Ledger(Protocol):
     def record_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
 
 
-class EffectReporter:
+class RequestAndEffectReporter:
     """An observer that reports to a `Ledger` each request made to a simulated cluster's agents, and each
     change that takes effect. It wraps the agents without adding an `await`, so it does not affect
     scheduling."""

@@ -32,8 +32,8 @@ from splitbrain.impl.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from splitbrain.impl.simulation.gossip.invariants import WatchedGossip
-from splitbrain.impl.simulation.raft.invariants import WatchedRaft
+from splitbrain.impl.simulation.gossip.invariants import InvariantCheckingGossipMixin
+from splitbrain.impl.simulation.raft.invariants import InvariantCheckingRaftMixin
 
 STEPS_MAX = 20_000
 IN_FLIGHT_MAX = 1_000
@@ -86,10 +86,10 @@ class StepRecorder:
 
     def instrument_raft(self, core: type[Raft], node: str) -> type[Raft]:
         """Return a subclass of the Raft class `core` that records its messages and state changes under
-        `node`. `core` must come from `RaftInvariants.instrument`."""
+        `node`. `core` must come from `RaftInvariants.instrument_core_class`."""
         return cast(type[Raft], type(core.__name__, (_TracedRaft, core), {"_steps": self, "_node": node}))
 
-    def register_server(self, core: Raft, node: str) -> None:
+    def register_server_node_name(self, core: Raft, node: str) -> None:
         self._nodes[core.id] = node
 
     def record_raft_state(self, core: Raft, node: str) -> None:
@@ -174,14 +174,14 @@ class StepRecorder:
 
     def instrument_gossip(self, core: type[Gossip], node: str, name: str) -> type[Gossip]:
         """Return a subclass of the gossip class `core` that records its messages and member changes under
-        `node`. `core` must come from `GossipInvariants.instrument`.
+        `node`. `core` must come from `GossipInvariants.instrument_core_class`.
 
         Only an instance whose member name is `name` is recorded.
         """
         fields = {"_steps": self, "_node": node, "_traced_name": name}
         return cast(type[Gossip], type(core.__name__, (_TracedGossip, core), fields))
 
-    def register_member(self, core: Gossip, node: str) -> None:
+    def register_member_node_name(self, core: Gossip, node: str) -> None:
         self._nodes[core.name] = self._nodes[core._me.address] = node
 
     def record_gossip_effects(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
@@ -232,14 +232,14 @@ def _describe_entries(entries: Sequence[Entry]) -> str:
     return f"{numbers} of {terms}"
 
 
-class _TracedRaft(WatchedRaft):
+class _TracedRaft(InvariantCheckingRaftMixin):
     _steps: StepRecorder
     _node: str
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._shown: tuple[Any, ...] = ()
-        self._steps.register_server(self, self._node)
+        self._steps.register_server_node_name(self, self._node)
 
     def receive(self, message: Message, now_ns: int) -> None:
         self._steps.record_received_message(message)
@@ -268,7 +268,7 @@ class _TracedRaft(WatchedRaft):
             self._steps.record_raft_state(self, self._node)
 
 
-class _TracedGossip(WatchedGossip):
+class _TracedGossip(InvariantCheckingGossipMixin):
     _steps: StepRecorder
     _node: str
     _traced_name: str
@@ -276,7 +276,7 @@ class _TracedGossip(WatchedGossip):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         if self.name == self._traced_name:
-            self._steps.register_member(self, self._node)
+            self._steps.register_member_node_name(self, self._node)
 
     def on_datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         if self.name == self._traced_name:

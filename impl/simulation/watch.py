@@ -18,7 +18,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.simulation.effects import EffectReporter, Ledger
+from splitbrain.impl.simulation.effects import Ledger, RequestAndEffectReporter
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
 from splitbrain.impl.simulation.steps import StepRecorder
@@ -30,7 +30,7 @@ DIGEST_INTERVAL = 16
 """The number of entries between state comparisons. A digest costs as much as a snapshot."""
 
 
-class ObservedRunner(Protocol):
+class AgentRunnerLike(Protocol):
     """The part of `impl.program.AgentRunner` that the invariant checker uses."""
 
     config: AgentConfig
@@ -49,11 +49,11 @@ class Watch:
         self._raft: defaultdict[str, RaftInvariants] = defaultdict(RaftInvariants)
         """The Raft checker of each datacenter."""
         self._gossip = GossipInvariants()
-        self._programs: dict[str, ObservedRunner] = {}
+        self._programs: dict[str, AgentRunnerLike] = {}
         self._nodes: dict[str, str] = {}
         """Maps Raft server ids to node names."""
         self._steps: StepRecorder | None = None
-        self._effects: EffectReporter | None = None
+        self._effects: RequestAndEffectReporter | None = None
 
     @property
     def entries(self) -> int:
@@ -71,9 +71,9 @@ class Watch:
 
     def report_to(self, ledger: Ledger) -> None:
         """From now on, report the agents' requests and the changes that they cause to `ledger`."""
-        self._effects = EffectReporter(ledger)
+        self._effects = RequestAndEffectReporter(ledger)
 
-    def started(self, node: str, program: ObservedRunner) -> None:
+    def started(self, node: str, program: AgentRunnerLike) -> None:
         """Attach the invariant checkers to the agent that `program` is about to start on `node`.
 
         A server that has lost its id from its disk counts as a new server, so its earlier votes are not held
@@ -83,16 +83,19 @@ class Watch:
         if self._effects is not None:
             program.make = self._effects.wrap_agent(program.make, node)
 
-    def _instrument_cores(self, node: str, program: ObservedRunner) -> None:
+    def _instrument_cores(self, node: str, program: AgentRunnerLike) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
         raft, gossip = parts.get("raft", Raft), parts.get("gossip", Gossip)
         state = parts.get("state", StateMachine)
         make: Any = program.make
         datacenter = program.config.datacenter
         if program.config.node_id:
-            program.make = partial(make, gossip=self._gossip.instrument(gossip))
+            program.make = partial(make, gossip=self._gossip.instrument_core_class(gossip))
             return
-        raft, gossip = self._raft[datacenter].instrument(raft), self._gossip.instrument(gossip)
+        raft, gossip = (
+            self._raft[datacenter].instrument_core_class(raft),
+            self._gossip.instrument_core_class(gossip),
+        )
         if self._steps is not None:
             raft = self._steps.instrument_raft(raft, node)
             gossip = self._steps.instrument_gossip(gossip, node, program.config.node_name)
@@ -159,14 +162,14 @@ def _instrument_state_machine(state: type[StateMachine]) -> Any:
 
         def apply(self, index: int, data: bytes) -> Any:
             result = super().apply(index, data)
-            self._report_state_if_due(index)
+            self._report_digest_if_due(index)
             return result
 
         def advance(self, index: int) -> None:
             super().advance(index)
-            self._report_state_if_due(index)
+            self._report_digest_if_due(index)
 
-        def _report_state_if_due(self, index: int) -> None:
+        def _report_digest_if_due(self, index: int) -> None:
             if index % DIGEST_INTERVAL == 0:
                 self._report(self)
 

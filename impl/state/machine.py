@@ -28,7 +28,12 @@ from sortedcontainers import SortedDict
 
 from splitbrain.impl.formats.versions import USE_NEWER, describe_newer_version, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
-from splitbrain.impl.state.requests import AnyCommand, LongCommand, compute_encoded_prefix, make_union_decoder
+from splitbrain.impl.state.requests import (
+    AnyCommand,
+    LongCommand,
+    compute_encoded_command_prefix,
+    make_union_decoder,
+)
 from splitbrain.impl.state.store import Schema, Store
 
 SNAPSHOT_VERSION = 2
@@ -64,7 +69,7 @@ class _HeaderV1(msgspec.Struct, frozen=True):
     tombstones: int
     table_index: int
 
-    def migrate(self) -> _Header:
+    def to_current_version(self) -> _Header:
         # Version 1 has one index for both tables. No query reads the index of the tombstones' table.
         pairs = _TableSummary("pairs", self.pairs, self.table_index)
         tombstones = _TableSummary("tombstones", self.tombstones, self.table_index)
@@ -105,7 +110,9 @@ class StateMachine:
         self.store = Store(schemas)
         self.last_applied = 0
         self._decoder = make_union_decoder(commands)
-        self._long = tuple(compute_encoded_prefix(kind) for kind in commands if issubclass(kind, LongCommand))
+        self._long = tuple(
+            compute_encoded_command_prefix(kind) for kind in commands if issubclass(kind, LongCommand)
+        )
 
     def decode(self, data: bytes) -> AnyCommand:
         """Decode the command in a log entry. Raises msgspec.MsgspecError."""
@@ -140,7 +147,7 @@ class StateMachine:
             raise GarbledCommand(index, str(error)) from None
         result = command.apply(self.store, index)
         self.last_applied = index
-        self.store.wake()
+        self.store.wake_watches_of_changed_keys()
         return result
 
     def advance(self, index: int) -> None:
@@ -233,7 +240,7 @@ def _read_header(message: memoryview) -> _Header:
         raise GarbledSnapshot(f"there is no format version {version}")
     try:
         if version == 1:
-            return msgspec.msgpack.decode(message, type=_HeaderV1).migrate()
+            return msgspec.msgpack.decode(message, type=_HeaderV1).to_current_version()
         return msgspec.msgpack.decode(message, type=_Header)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise GarbledSnapshot(str(error)) from None

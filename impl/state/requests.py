@@ -73,7 +73,7 @@ def encode_command(command: AnyCommand) -> bytes:
     return _encoder.encode(command)
 
 
-def compute_encoded_prefix(kind: type[AnyCommand]) -> bytes:
+def compute_encoded_command_prefix(kind: type[AnyCommand]) -> bytes:
     """Return the prefix that every encoded command of this class has."""
     fields = len(kind.__struct_fields__) + 1
     return bytes([_MAP | fields]) + _encoder.encode("type") + _encoder.encode(kind.__struct_config__.tag)

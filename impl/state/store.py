@@ -116,13 +116,13 @@ class Table(Generic[Row]):
         key = self._key_of(row)
         self._set_or_delete_row(key, row)
         self.index = index
-        self.watches.touch(key)
+        self.watches.mark_key_changed(key)
 
     def remove(self, index: int, key: str) -> None:
         """Remove the row with this key. Raises KeyError if there is none."""
         self._set_or_delete_row(key, None)
         self.index = index
-        self.watches.touch(key)
+        self.watches.mark_key_changed(key)
 
     def remove_rows_with_prefix(self, index: int, prefix: str) -> int:
         """Remove the rows whose keys begin with `prefix`; returns how many."""
@@ -134,7 +134,7 @@ class Table(Generic[Row]):
         first = self._rows.bisect_left(keys[0])
         del self._rows.keys()[first : first + len(keys)]  # much faster than one by one, if they are many
         self.index = index
-        self.watches.touch_sorted_keys(keys)
+        self.watches.mark_sorted_keys_changed(keys)
         return len(keys)
 
     def _set_or_delete_row(self, key: str, row: Row | None) -> None:
@@ -163,7 +163,7 @@ class Store:
 
     def __init__(self, schemas: Sequence[Schema[Any]]) -> None:
         self.touched: dict[Watch, None] = {}
-        """The watches that the next `wake` will wake, as an ordered set."""
+        """The watches that the next `wake_watches_of_changed_keys` will wake, as an ordered set."""
         self.undo: list[tuple[Table[Any], str, Any]] | None = None
         """The undo log since `begin`, as (table, key, old row), oldest first; None outside a transaction."""
         self.seen: list[Registration] | None = None
@@ -222,7 +222,7 @@ class Store:
         finally:
             self.seen = None
 
-    def wake(self) -> None:
+    def wake_watches_of_changed_keys(self) -> None:
         """Run the callbacks of the watches whose keys have changed since the last call."""
         if self.touched:
             touched = list(self.touched)
@@ -234,7 +234,7 @@ class Store:
         """Run the callbacks of all watches and clear the result cache. Call this when the whole state or
         the leader may have changed."""
         self._invalidate_cache_and_watches()
-        self.wake()
+        self.wake_watches_of_changed_keys()
 
     def free_replaced_rows(self) -> Iterator[None]:
         """Free the rows that a restore has replaced, a few per step, so that the caller can do other work."""
@@ -254,7 +254,7 @@ class Store:
     def _invalidate_cache_and_watches(self) -> None:
         self.result_cache.clear()
         for table in self.tables:
-            table.watches.touch_all()
+            table.watches.mark_all_keys_changed()
 
 
 def _compute_prefix_upper_bound(prefix: str) -> str | None:

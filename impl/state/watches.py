@@ -80,23 +80,24 @@ class Watches:
         registries = (self._on_key, self._on_prefix)
         return sum(len(waiting) for registry in registries for waiting in registry.values())
 
-    def touch(self, key: str) -> None:
-        """Record that `key` has changed, so that the next `Store.wake` wakes the watches on that key and
-        on its prefixes."""
+    def mark_key_changed(self, key: str) -> None:
+        """Record that `key` has changed, so that the next `Store.wake_watches_of_changed_keys` wakes the
+        watches on that key and on its prefixes."""
         if self._on_key:
             self._touched.update(self._on_key.get(key, {}))
         if self._on_prefix:
             for prefix in self._list_candidate_prefixes(key):
                 self._touched.update(self._on_prefix.get(prefix, {}))
 
-    def touch_sorted_keys(self, keys: Sequence[str]) -> None:
-        """Record that all of `keys` have changed, as `touch` does for one key. The keys must be sorted.
+    def mark_sorted_keys_changed(self, keys: Sequence[str]) -> None:
+        """Record that all of `keys` have changed, as `mark_key_changed` does for one key.
 
-        If there are more keys than watches, each watch is looked up in `keys` by binary search.
+        The keys must be sorted. If there are more keys than watches, each watch is looked up in `keys` by
+        binary search.
         """
         if len(keys) <= len(self._on_key) + len(self._on_prefix):
             for key in keys:
-                self.touch(key)
+                self.mark_key_changed(key)
             return
         found = []
         for registry in (self._on_key, self._on_prefix):
@@ -117,7 +118,7 @@ class Watches:
             return sorted(filter(key.startswith, self._on_prefix), key=len)
         return (key[:length] for length in range(len(key) + 1))
 
-    def touch_all(self) -> None:
+    def mark_all_keys_changed(self) -> None:
         """Mark all watches to be woken."""
         for registry in (self._on_key, self._on_prefix):
             for waiting in registry.values():

@@ -69,7 +69,7 @@ class LogTerms:
             self._terms.append(term)
         self.last_index = index
 
-    def restart(self, index: int, term: int) -> None:
+    def reset_to_snapshot(self, index: int, term: int) -> None:
         """Forget all terms, and record only that the entry at `index` has `term`. Call this when a
         snapshot that ends there replaces the log."""
         self._first_indexes.clear()
@@ -118,7 +118,7 @@ class _ReplayedLog:
             self.entries.append(entry)
 
     @property
-    def base(self) -> int | None:
+    def base_index(self) -> int | None:
         """The index before the first entry. For an empty log it is the index of the snapshot that replaced
         the log, or None if no snapshot did."""
         if self.entries:
@@ -190,16 +190,16 @@ def _reconcile_log_with_snapshot(
     """
     terms = LogTerms()
     index = snapshot.index if snapshot else 0
-    if log.base is not None and log.base > index:
+    if log.base_index is not None and log.base_index > index:
         raise CorruptData(
-            SNAPSHOT_FILE, 0, f"the log begins after index {log.base}, but the snapshot ends at {index}"
+            SNAPSHOT_FILE, 0, f"the log begins after index {log.base_index}, but the snapshot ends at {index}"
         )
-    if snapshot is not None and (not log.entries or log.base == index):
-        terms.restart(index, snapshot.term)
+    if snapshot is not None and (not log.entries or log.base_index == index):
+        terms.reset_to_snapshot(index, snapshot.term)
     for entry in log.entries:
         terms.append(entry.index, entry.term)
     if snapshot is not None and terms.term_at(index) != snapshot.term:
-        terms.restart(index, snapshot.term)
+        terms.reset_to_snapshot(index, snapshot.term)
         return terms, (index, snapshot.term)
     return terms, None
 

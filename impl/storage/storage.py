@@ -122,7 +122,7 @@ class Storage:
         discarding the log.
         """
         self._check_not_failed()
-        self._check_contiguous(entries)
+        self._check_entries_can_be_appended(entries)
         if hard_state is not None:
             self._hard_state = hard_state
             self._pending_hard_state = True
@@ -151,15 +151,15 @@ class Storage:
             await self._replace_file(SNAPSHOT_FILE, encode_snapshot(snapshot))
             self._snapshot_index = snapshot.index
             async with self._writing:
-                await self._drop_covered_segments(snapshot)
+                await self._drop_segments_covered_by_snapshot(snapshot)
 
-    async def _drop_covered_segments(self, snapshot: Snapshot) -> None:
+    async def _drop_segments_covered_by_snapshot(self, snapshot: Snapshot) -> None:
         restart = None
         kept_after_index = snapshot.index - self._trailing_entries
         kept = list(itertools.dropwhile(lambda s: s.last_index <= kept_after_index, self._segments))
         if self._is_discarding_log:
             restart, kept = (snapshot.index, snapshot.term), []
-            self._terms.restart(*restart)
+            self._terms.reset_to_snapshot(*restart)
         dropped = self._segments[: len(self._segments) - len(kept)]
         await self._begin_segment(kept, restart)
         self._is_discarding_log = False
@@ -178,7 +178,7 @@ class Storage:
         )
         data = encode_batch(batch, newest.number, self._next_batch)
         file = segment_file_name(newest.number)
-        with self._mark_failed_on_error(file):
+        with self._mark_storage_failed_on_error(file):
             self._disk.append(file, data)
             await self._disk.sync(file)
         self._next_batch += 1
@@ -206,19 +206,19 @@ class Storage:
         return entries
 
     async def _replace_file(self, file: str, data: bytes) -> None:
-        with self._mark_failed_on_error(file):
+        with self._mark_storage_failed_on_error(file):
             await self._disk.replace(file, data)
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for number in segments:
-            with self._mark_failed_on_error(segment_file_name(number)):
+            with self._mark_storage_failed_on_error(segment_file_name(number)):
                 self._disk.remove(segment_file_name(number))
 
     def _check_not_failed(self) -> None:
         if self._failure is not None:
             raise DiskFailed(self._failure.file, self._failure.errno, f"{self._failure.why} (earlier)")
 
-    def _check_contiguous(self, entries: Sequence[Entry]) -> None:
+    def _check_entries_can_be_appended(self, entries: Sequence[Entry]) -> None:
         if not entries:
             return
         if self._is_discarding_log:
@@ -233,7 +233,7 @@ class Storage:
                 raise ValueError(f"entry {after.index} comes after entry {before.index}")
 
     @contextlib.contextmanager
-    def _mark_failed_on_error(self, file: str) -> Iterator[None]:
+    def _mark_storage_failed_on_error(self, file: str) -> Iterator[None]:
         """Mark the storage as failed if any exception interrupts the enclosed disk operation."""
         try:
             yield

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.mutants.document import put
+from tests.support.mutants.document import write_section
 from tests.support.mutants.grounds import Ground, System
 from tests.support.mutants.hunting import MUTANTS, Mutant, hunt
 
@@ -39,7 +39,7 @@ def test_the_same_hunt_finds_nothing_in_the_cores_themselves(ground: Ground, see
 
 def test_a_section_of_the_document_replaces_itself_alone_and_needs_no_document(tmp_path: Path) -> None:
     path = tmp_path / "mutants.md"
-    put(path, "Cores", "one")
-    put(path, "Agents", "two")
-    put(path, "Cores", "three")
+    write_section(path, "Cores", "one")
+    write_section(path, "Agents", "two")
+    write_section(path, "Cores", "three")
     assert path.read_text() == "## Cores\n\nthree\n\n## Agents\n\ntwo\n"

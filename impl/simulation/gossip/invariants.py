@@ -26,13 +26,14 @@ Does not verify
 Use
 ---
     invariants = GossipInvariants()
-    core = invariants.instrument(Gossip)(name, address, tags, config, random, now_ns)
+    core = invariants.instrument_core_class(Gossip)(name, address, tags, config, random, now_ns)
 
-The class that `instrument` returns reports its state at every `take_effects`. To report manually instead:
+The class that `instrument_core_class` returns reports its state at every `take_effects`. To report manually
+instead:
 
-    invariants.record_start(core)                 an agent started or restarted
-    invariants.observe(core, effects)             its core handled an input and returned these effects
-    invariants.check_all_members(core)            optional, at any time: check its whole member list
+    invariants.record_start(core)                    an agent started or restarted
+    invariants.check_core_state(core, effects)       its core handled an input and returned these effects
+    invariants.check_all_member_incarnations(core)   optional, at any time: check its whole member list
 
 Each call may raise PropertyViolated, which names the invariant, the observer and the member. The core's
 caller might catch that exception with its other errors, so the first one is also stored in `violation`.
@@ -40,8 +41,8 @@ caller might catch that exception with its other errors, so the first one is als
 Cost
 ----
 Every observation costs a comparison, and O(1) for each MemberChanged, probe and accusation. Some changes have
-no effect to observe, such as a higher incarnation of a member that is already suspect. `check_all_members`
-finds those too, in O(members). Memory is O(agents × members).
+no effect to observe, such as a higher incarnation of a member that is already suspect.
+`check_all_member_incarnations` finds those too, in O(members). Memory is O(agents × members).
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class PropertyViolated(AssertionError):
 
 
 @dataclass(slots=True, eq=False)
-class _MemberView:
+class _ReportedMemberState:
     """The last state that an agent reported for a member."""
 
     status: str
@@ -107,15 +108,17 @@ class GossipInvariants:
         """Each agent's current incarnation."""
         self._highest: dict[str, int] = {}
         """Each agent's highest incarnation across restarts."""
-        self._beliefs: dict[str, dict[str, _MemberView]] = {}
+        self._beliefs: dict[str, dict[str, _ReportedMemberState]] = {}
         """The last reported member states, by observer and then by member."""
         self._probes: dict[str, _ProbeCounts] = {}
         self._suspicions: dict[tuple[str, str], tuple[Suspicion, int]] = {}
         """For each (observer, suspect), the suspicion and the pool size when it began."""
 
-    def instrument(self, core: type[Core]) -> type[Core]:
+    def instrument_core_class(self, core: type[Core]) -> type[Core]:
         """Return a subclass of `core` that reports to this checker."""
-        return cast(type[Core], type(core.__name__, (WatchedGossip, core), {"_invariants": self}))
+        return cast(
+            type[Core], type(core.__name__, (InvariantCheckingGossipMixin, core), {"_invariants": self})
+        )
 
     def record_start(self, core: Gossip) -> None:
         """Record that an agent has started with an empty member list."""
@@ -124,16 +127,16 @@ class GossipInvariants:
         self._beliefs[core.name] = {}
         self._probes[core.name] = _ProbeCounts()
 
-    def observe(self, core: Gossip, effects: Sequence[Effect]) -> None:
+    def check_core_state(self, core: Gossip, effects: Sequence[Effect]) -> None:
         """Check an agent's incarnation and the member changes in its `effects`."""
         if core.incarnation != self._own[core.name]:
-            self._observe_own_incarnation(core)
+            self._check_and_record_own_incarnation(core)
         beliefs = self._beliefs[core.name]
         for effect in effects:
             if isinstance(effect, MemberChanged):
-                self._observe_member_change(core, beliefs, effect)
+                self._check_and_record_member_change(core, beliefs, effect)
 
-    def check_probe(self, core: Gossip, name: str) -> None:
+    def check_probe_fairness(self, core: Gossip, name: str) -> None:
         """Record that an agent started to probe the member `name`, and check that the member has not waited
         too long for this probe.
 
@@ -150,7 +153,7 @@ class GossipInvariants:
                 "Probes in Turn", "left out for long", core.name, name, allowed, turns
             )
 
-    def check_suspicion(self, core: Gossip, name: str) -> None:
+    def check_suspicion_deadline(self, core: Gossip, name: str) -> None:
         """Check that the timer of an agent's suspicion of the member `name` is no later than Lifeguard's
         formula allows for the number of confirmations so far.
 
@@ -182,7 +185,7 @@ class GossipInvariants:
                 pending.timer.due_ns,
             )
 
-    def check_all_members(self, core: Gossip) -> None:
+    def check_all_member_incarnations(self, core: Gossip) -> None:
         """Check, for each member that an agent knows, that the known incarnation has not decreased and is
         not higher than the member itself has ever had."""
         beliefs = self._beliefs[core.name]
@@ -191,26 +194,26 @@ class GossipInvariants:
             if belief is not None and not self._may_have_forgotten_member(core, belief, core.now_ns):
                 self._check_incarnation_not_decreased(core, belief, member)
                 belief.incarnation = member.incarnation
-            self._check_incarnation_not_invented(core, member)
+            self._check_incarnation_came_from_member(core, member)
 
     # ---- Changes
 
-    def _observe_own_incarnation(self, core: Gossip) -> None:
+    def _check_and_record_own_incarnation(self, core: Gossip) -> None:
         name, own = core.name, core.incarnation
         if own < self._own[name]:
             raise self._record_violation("Own Incarnation", "went back", name, name, self._own[name], own)
         self._own[name] = own
         self._highest[name] = max(self._highest[name], own)
 
-    def _observe_member_change(
-        self, core: Gossip, beliefs: dict[str, _MemberView], effect: MemberChanged
+    def _check_and_record_member_change(
+        self, core: Gossip, beliefs: dict[str, _ReportedMemberState], effect: MemberChanged
     ) -> None:
         member, change = effect.member, effect.change
         before = beliefs.get(member.name)
         if change == "reaped":
             beliefs.pop(member.name, None)
             return
-        self._check_incarnation_not_invented(core, member)
+        self._check_incarnation_came_from_member(core, member)
         if before is not None:
             self._check_member_change(core, before, effect)
         elif change != "joined":
@@ -225,9 +228,11 @@ class GossipInvariants:
             probes = self._probes[core.name]
             probes.last[member.name] = probes.count
         status = "suspect" if member.suspect and member.status == "alive" else member.status
-        beliefs[member.name] = _MemberView(status, member.incarnation, member.address, member.changed_ns)
+        beliefs[member.name] = _ReportedMemberState(
+            status, member.incarnation, member.address, member.changed_ns
+        )
 
-    def _check_member_change(self, core: Gossip, before: _MemberView, effect: MemberChanged) -> None:
+    def _check_member_change(self, core: Gossip, before: _ReportedMemberState, effect: MemberChanged) -> None:
         member, change = effect.member, effect.change
         known = before.status
         gone = known in ("failed", "left")
@@ -255,14 +260,16 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _may_have_forgotten_member(self, core: Gossip, belief: _MemberView, now_ns: int) -> bool:
+    def _may_have_forgotten_member(self, core: Gossip, belief: _ReportedMemberState, now_ns: int) -> bool:
         """Return whether a member has been failed or left for so long that `core` may have dropped its
         record, and would then accept any incarnation for it. `belief` is the member's last reported state."""
         if belief.status == "failed":
             return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
         return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns
 
-    def _check_incarnation_not_decreased(self, core: Gossip, before: _MemberView, member: Member) -> None:
+    def _check_incarnation_not_decreased(
+        self, core: Gossip, before: _ReportedMemberState, member: Member
+    ) -> None:
         if member.incarnation < before.incarnation and member.address == before.address:
             raise self._record_violation(
                 "Monotonic Belief",
@@ -273,7 +280,7 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _check_incarnation_not_invented(self, core: Gossip, member: Member) -> None:
+    def _check_incarnation_came_from_member(self, core: Gossip, member: Member) -> None:
         highest = self._highest.get(member.name)
         if highest is not None and member.incarnation > highest:
             raise self._record_violation(
@@ -306,7 +313,7 @@ class GossipInvariants:
         return violation
 
 
-class WatchedGossip(Gossip):
+class InvariantCheckingGossipMixin(Gossip):
     """The mixin with which a gossip core reports to `GossipInvariants`."""
 
     _invariants: GossipInvariants
@@ -319,13 +326,13 @@ class WatchedGossip(Gossip):
         before = self._probe
         super()._start_probe()
         if self._probe is not None and self._probe is not before:
-            self._invariants.check_probe(self, self._probe.target.name)
+            self._invariants.check_probe_fairness(self, self._probe.target.name)
 
     def _handle_suspect_update(self, update: Suspect) -> None:
         super()._handle_suspect_update(update)
-        self._invariants.check_suspicion(self, update.node)
+        self._invariants.check_suspicion_deadline(self, update.node)
 
     def take_effects(self) -> list[Effect]:
         effects = super().take_effects()
-        self._invariants.observe(self, effects)
+        self._invariants.check_core_state(self, effects)
         return effects

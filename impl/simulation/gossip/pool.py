@@ -22,7 +22,7 @@ from functools import partial
 
 from splitbrain.impl.gossip.config import LAN, MILLISECOND, SECOND, Config
 from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, OpenStream, SendDatagram
-from splitbrain.impl.gossip.serf import Gossip, join_instantly
+from splitbrain.impl.gossip.serf import Gossip, join_pool_without_messages
 from splitbrain.impl.gossip.stream import StreamReader
 
 _PORT = 7946
@@ -114,7 +114,7 @@ class Pool:
         """Start `count` agents named n1, n2, … that already know each other, without any join messages.
         Return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
-        join_instantly([self.start(name, {"role": "test"}, core) for name in names])
+        join_pool_without_messages([self.start(name, {"role": "test"}, core) for name in names])
         return names
 
     def core(self, name: str) -> Gossip:
@@ -294,36 +294,39 @@ class Pool:
         deadline_ns = since_ns + effect.timeout_ns
         for offset_ns in _STREAM_RETRY_NS:
             if since_ns + offset_ns < deadline_ns:
-                attempt = partial(self._try_connect, source, process, effect, target)
+                attempt = partial(self._attempt_stream_exchange, source, process, effect, target)
                 self._schedule(since_ns + offset_ns + 3 * self._draw_latency_ns(), attempt)
         self._schedule(
-            deadline_ns, partial(self._finish_stream, source, process, effect.token, None, "timed out")
+            deadline_ns,
+            partial(self._deliver_stream_result, source, process, effect.token, None, "timed out"),
         )
 
-    def _try_connect(self, source: str, process: _Process, effect: OpenStream, target: str | None) -> None:
+    def _attempt_stream_exchange(
+        self, source: str, process: _Process, effect: OpenStream, target: str | None
+    ) -> None:
         if effect.token not in process.core.open_streams or not process.alive:
             return
         if target is None or (source, target) in self._cut or (target, source) in self._cut:
             return
         server = self._processes[target]
         if not server.alive:
-            self._finish_stream(source, process, effect.token, None, "connection refused")
+            self._deliver_stream_result(source, process, effect.token, None, "connection refused")
         elif server.paused:
-            server.inbox.append(partial(self._try_connect, source, process, effect, target))
+            server.inbox.append(partial(self._attempt_stream_exchange, source, process, effect, target))
         else:
             message = StreamReader().feed(effect.request)
             assert message is not None, "a core asked for an incomplete request to be sent"
             reply = server.core.on_stream_request(message, process.address, self.now_ns)
             self._run_effects(target, server)
-            self._finish_stream(source, process, effect.token, reply, "closed without an answer")
+            self._deliver_stream_result(source, process, effect.token, reply, "closed without an answer")
 
-    def _finish_stream(
+    def _deliver_stream_result(
         self, name: str, process: _Process, token: int, reply: bytes | None, reason: str
     ) -> None:
         if token not in process.core.open_streams or not process.alive:
             return
         if process.paused:
-            process.inbox.append(partial(self._finish_stream, name, process, token, reply, reason))
+            process.inbox.append(partial(self._deliver_stream_result, name, process, token, reply, reason))
             return
         message = StreamReader().feed(reply) if reply else None
         if message is None:

@@ -1,11 +1,11 @@
 """A cluster of Raft cores in one thread and in virtual time, with simulated disks, clocks and network.
 
     cluster = Cluster(seed, Setting(servers=3))
-    cluster.advance(1000 * MILLISECOND_NS)
-    leader = cluster.leader()
+    cluster.advance_time(1000 * MILLISECOND_NS)
+    leader = cluster.get_current_leader()
     cluster.partition([leader.id], cluster.list_other_servers(leader.id))
-    cluster.advance(500 * MILLISECOND_NS)
-    cluster.converge(within_ns=5000 * MILLISECOND_NS)
+    cluster.advance_time(500 * MILLISECOND_NS)
+    cluster.heal_and_check_liveness(within_ns=5000 * MILLISECOND_NS)
 
 The properties in `invariants` are checked at every step, so any of these calls may raise PropertyViolated.
 `Cluster` injects the setting's message, disk and clock faults. `Simulation` adds clients and the other
@@ -59,7 +59,7 @@ class Machine(Protocol):
         that the commands can vary."""
 
 
-class ChecksumMachine:
+class ChecksumStateMachine:
     """A state machine whose whole state is a running checksum of the entries that it has applied."""
 
     def __init__(self) -> None:
@@ -92,7 +92,7 @@ class SimulatedServer:
     disk: Disk
     core: Raft | None = None
     life: int = 0
-    machine: Machine = field(default_factory=ChecksumMachine)
+    machine: Machine = field(default_factory=ChecksumStateMachine)
     applied_index: int = 0
     applying: deque[Effects] = field(default_factory=deque)
     """The batches of committed entries and snapshots that wait to be applied."""
@@ -123,7 +123,7 @@ class Cluster:
         setting: Setting,
         *,
         core: type[Raft] = Raft,
-        machine: Callable[[], Machine] = ChecksumMachine,
+        machine: Callable[[], Machine] = ChecksumStateMachine,
     ) -> None:
         self.now_ns = 0
         self.config = setting.config
@@ -137,7 +137,7 @@ class Cluster:
         self.events = 0
         """The number of events processed, as a measure of work."""
         self._seed = seed
-        self._core = self.invariants.instrument(core)
+        self._core = self.invariants.instrument_core_class(core)
         self._machine = machine
         self._network = self.make_random("network")
         self._disks = self.make_random("disks")
@@ -162,12 +162,12 @@ class Cluster:
             if members.get(server.id) is not None:
                 core.bootstrap(members)
                 self.run_effects(server, core)
-        self.advance(self.faults.sync_ns_max)
+        self.advance_time(self.faults.sync_ns_max)
 
     # ---- Inspection
 
     @property
-    def committed(self) -> int:
+    def committed_index(self) -> int:
         """How many entries are committed."""
         return self.invariants.committed_index
 
@@ -183,7 +183,7 @@ class Cluster:
             if core.role is Role.LEADER and self.now_ns >= server.resume_ns
         ]
 
-    def leader(self) -> Raft:
+    def get_current_leader(self) -> Raft:
         """Return the core of the leader with the highest term. There must be a leader."""
         return max((core for _, core in self.list_leaders()), key=lambda core: core.term)
 
@@ -191,18 +191,24 @@ class Cluster:
         """Return the ids of all servers except `names`."""
         return [name for name in self.servers if name not in names]
 
-    def fingerprint(self) -> int:
+    def compute_run_checksum(self) -> int:
         """Return a checksum of the run so far, for testing determinism."""
         states = [
             (server.id, server.life, server.applied_index, server.machine.digest())
             for server in self.servers.values()
         ]
-        summary = (self.now_ns, self._serial, self.committed, sorted(self.invariants.leaders.items()), states)
+        summary = (
+            self.now_ns,
+            self._serial,
+            self.committed_index,
+            sorted(self.invariants.leaders.items()),
+            states,
+        )
         return zlib.crc32(repr((summary, self._network.random(), self._disks.random())).encode())
 
     # ---- Time
 
-    def advance(self, duration_ns: int) -> None:
+    def advance_time(self, duration_ns: int) -> None:
         """Advance virtual time by `duration_ns`, processing the events that are due."""
         queue, pop = self._queue, heapq.heappop
         end_ns = self.now_ns + duration_ns
@@ -225,7 +231,7 @@ class Cluster:
         """Return a random generator that is seeded by the run's seed and `purpose`."""
         return Random(f"{self._seed} {purpose}")
 
-    def converge(self, within_ns: int) -> None:
+    def heal_and_check_liveness(self, within_ns: int) -> None:
         """Check liveness: heal all faults, propose a new command, and raise PropertyViolated unless every
         member applies it within `within_ns`."""
         self.faults = Faults()
@@ -236,10 +242,10 @@ class Cluster:
         end_ns = self.now_ns + within_ns
         index, term = 0, 0
         while self.now_ns < end_ns:
-            self.advance(self.config.heartbeat_interval_ns)
+            self.advance_time(self.config.heartbeat_interval_ns)
             if not self.list_leaders():
                 continue
-            leader = self.leader()
+            leader = self.get_current_leader()
             server = self.servers[leader.id]
             if term != leader.term:
                 try:
@@ -322,7 +328,7 @@ class Cluster:
                 if server.core is not core:
                     return
             if effects.apply or effects.snapshot is not None:
-                self._queue_for_apply(server, effects)
+                self._queue_committed_entries(server, effects)
             for request, index in effects.reads:
                 self.reached["reads"] += 1
                 self.invariants.check_read(server.id, server.reads.pop(request), index)
@@ -385,7 +391,7 @@ class Cluster:
         if self.now_ns < server.resume_ns:
             self.schedule(server.resume_ns, self._on_synced, server, what)
             return
-        if self.faults.power_cuts and self._maybe_crash_in_sync(server, count):
+        if self.faults.power_cuts and self._maybe_crash_during_sync(server, count):
             return
         now_ns = server.to_local_time_ns(self.now_ns)
         for remaining in reversed(range(count)):
@@ -404,7 +410,7 @@ class Cluster:
             self._start_sync(server)
         self.run_effects(server, core)
 
-    def _maybe_crash_in_sync(self, server: SimulatedServer, count: int) -> bool:
+    def _maybe_crash_during_sync(self, server: SimulatedServer, count: int) -> bool:
         """Randomly cut the power during or just after a sync of `count` writes, and return whether it was
         cut."""
         for position in range(count):
@@ -429,7 +435,7 @@ class Cluster:
 
     # ---- State machines
 
-    def _queue_for_apply(self, server: SimulatedServer, effects: Effects) -> None:
+    def _queue_committed_entries(self, server: SimulatedServer, effects: Effects) -> None:
         """Queue committed entries for the state machine, which may apply them after a delay."""
         server.applying.append(effects)
         if len(server.applying) > 1:

@@ -32,13 +32,13 @@ Does not verify
 Use
 ---
     invariants = RaftInvariants()
-    core = invariants.instrument(Raft)(id, config, restored, random, now_ns)
+    core = invariants.instrument_core_class(Raft)(id, config, restored, random, now_ns)
 
-`instrument` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
-`take_effects`, which a shell calls after every input. To report manually instead:
+`instrument_core_class` returns a subclass of the core (or of a mutant) that reports its start, and its state
+at every `take_effects`, which a shell calls after every input. To report manually instead:
 
     invariants.record_start(core)                       a server started or restarted
-    invariants.observe(core)                            its core handled an input
+    invariants.check_core_state(core)                   its core handled an input
     invariants.check_applied_entry(id, entry)           its state machine applied an entry
     invariants.record_snapshot_load(id, index)          its state machine loaded a snapshot
     invariants.check_vote(id, term, candidate)          it sent its vote
@@ -118,7 +118,7 @@ class PropertyViolated(AssertionError):
 
 
 @dataclass(slots=True, eq=False)
-class _ObservedServer:
+class _ObservedServerState:
     """A server's state at its last observation."""
 
     core: Raft
@@ -168,7 +168,7 @@ class RaftInvariants:
         self.leaders: dict[int, ServerId] = {}
         """The leader of each term."""
         self._clock = clock
-        self._servers: dict[ServerId, _ObservedServer] = {}
+        self._servers: dict[ServerId, _ObservedServerState] = {}
         self._lives: dict[ServerId, int] = {}
         self._leading_lives: dict[int, int] = {}
         self._latest_term = 0
@@ -185,9 +185,11 @@ class RaftInvariants:
         self._committed_configurations: list[Entry] = []
         self._states: dict[int, tuple[object, ServerId]] = {}
 
-    def instrument(self, core: type[Core]) -> type[Core]:
+    def instrument_core_class(self, core: type[Core]) -> type[Core]:
         """Return a subclass of `core` that reports to this checker."""
-        return cast(type[Core], type(core.__name__, (WatchedRaft, core), {"_invariants": self}))
+        return cast(
+            type[Core], type(core.__name__, (InvariantCheckingRaftMixin, core), {"_invariants": self})
+        )
 
     # ---- Reports
 
@@ -198,7 +200,7 @@ class RaftInvariants:
         if not self.committed_index and core.commit_index:
             self.committed_index = core.commit_index
             self._committed[core.commit_index] = _CommittedEntry(core.term_at(core.commit_index), core.id)
-        server = _ObservedServer(
+        server = _ObservedServerState(
             core,
             life,
             term=core.term,
@@ -209,7 +211,7 @@ class RaftInvariants:
             applied_index=core.applied_index,
         )
         self._servers[core.id] = server
-        self.observe(core)
+        self.check_core_state(core)
         self._check_acknowledged_entries(core)
         answered = self._answered.get(core.id, 0)
         if core.term < answered:
@@ -226,20 +228,20 @@ class RaftInvariants:
         """Record that a server has stopped. Its volatile state, including any leadership, is forgotten."""
         self._servers.pop(server, None)
 
-    def observe(self, core: Raft) -> None:
+    def check_core_state(self, core: Raft) -> None:
         """Check a server's state after its core has handled an input."""
         server = self._servers[core.id]
         log = core.log
         if log.last_index != server.last_index or log.rewrites != server.rewrites:
-            self._observe_log(server, core)
+            self._check_and_record_log_changes(server, core)
         if core.configuration is not server.configuration:
-            self._observe_configuration(server, core)
+            self._check_latest_configuration(server, core)
         if core.vote != server.vote or core.term != server.term:
-            self._observe_term_and_vote(server, core)
+            self._check_and_record_term_and_vote(server, core)
         if core.commit_index != server.commit_index:
-            self._observe_commit(server, core)
+            self._check_and_record_commit_index(server, core)
         if core.role is LEADER:
-            self._observe_leader(server, core)
+            self._check_leader_invariants(server, core)
         else:
             server.leads_term = 0
 
@@ -319,7 +321,7 @@ class RaftInvariants:
 
     # ---- Logs
 
-    def _observe_log(self, server: _ObservedServer, core: Raft) -> None:
+    def _check_and_record_log_changes(self, server: _ObservedServerState, core: Raft) -> None:
         log = core.log
         first = max(server.last_index, log.base_index) + 1
         if log.rewrites != server.rewrites:
@@ -390,7 +392,7 @@ class RaftInvariants:
                 found=found,
             )
 
-    def _observe_configuration(self, server: _ObservedServer, core: Raft) -> None:
+    def _check_latest_configuration(self, server: _ObservedServerState, core: Raft) -> None:
         server.configuration = core.configuration
         entry = server.configuration_entry
         if entry is None:
@@ -411,7 +413,7 @@ class RaftInvariants:
 
     # ---- Commit
 
-    def _observe_commit(self, server: _ObservedServer, core: Raft) -> None:
+    def _check_and_record_commit_index(self, server: _ObservedServerState, core: Raft) -> None:
         index = core.commit_index
         if index < server.commit_index:
             raise self._record_violation(
@@ -425,7 +427,7 @@ class RaftInvariants:
             )
         server.commit_index = index
         if index > self.committed_index:
-            self._record_commit(core)
+            self._record_newly_committed_entries(core)
         committed = self._committed.get(index)
         term = core.log.term_at(index)
         if committed is not None and term is not None and term != committed.term:
@@ -440,7 +442,7 @@ class RaftInvariants:
                 found=term,
             )
 
-    def _record_commit(self, core: Raft) -> None:
+    def _record_newly_committed_entries(self, core: Raft) -> None:
         """Record the entries that this server is the first to commit."""
         first, last = self.committed_index + 1, core.commit_index
         if first <= core.log.base_index:
@@ -470,7 +472,7 @@ class RaftInvariants:
 
     # ---- Terms and leaders
 
-    def _observe_term_and_vote(self, server: _ObservedServer, core: Raft) -> None:
+    def _check_and_record_term_and_vote(self, server: _ObservedServerState, core: Raft) -> None:
         before, now = (server.term, server.vote), (core.term, core.vote)
         if core.term < server.term or (core.term == server.term and server.vote is not None):
             raise self._record_violation(
@@ -483,7 +485,7 @@ class RaftInvariants:
             )
         server.term, server.vote = now
 
-    def _observe_leader(self, server: _ObservedServer, core: Raft) -> None:
+    def _check_leader_invariants(self, server: _ObservedServerState, core: Raft) -> None:
         if server.is_transferring and core.transfer_target is None and server.leads_term == core.term:
             self._given_up_transfers.add(core.term)
         if server.leads_term != core.term:
@@ -502,7 +504,7 @@ class RaftInvariants:
                 if other is not None:
                     self._check_match_index(core, progress, other.core)
 
-    def _check_election(self, server: _ObservedServer, core: Raft) -> None:
+    def _check_election(self, server: _ObservedServerState, core: Raft) -> None:
         term = core.term
         known = self.leaders.setdefault(term, core.id)
         life = self._leading_lives.setdefault(term, server.life)
@@ -597,7 +599,7 @@ class RaftInvariants:
         return violation
 
 
-class WatchedRaft(Raft):
+class InvariantCheckingRaftMixin(Raft):
     """The mixin with which a Raft core reports to `RaftInvariants`."""
 
     _invariants: RaftInvariants
@@ -611,7 +613,7 @@ class WatchedRaft(Raft):
     def take_effects(self) -> Effects:
         effects = super().take_effects()
         invariants = self._invariants
-        invariants.observe(self)
+        invariants.check_core_state(self)
         for message in effects.send_now:
             self._report_sent_message(message)
         for message in effects.send_after_sync:

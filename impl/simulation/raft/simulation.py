@@ -1,8 +1,8 @@
 """A cluster in virtual time with clients that propose and read, and with faults at random times.
 
     simulation = Simulation(seed, draw_swarm_setting(Random(seed)))
-    simulation.run(2000 * MILLISECOND_NS)           checks safety; raises PropertyViolated
-    simulation.converge(5000 * MILLISECOND_NS)      then checks liveness
+    simulation.run(2000 * MILLISECOND_NS)                       checks safety; raises PropertyViolated
+    simulation.heal_and_check_liveness(5000 * MILLISECOND_NS)   then checks liveness
 
 `settings` describes the faults, and `invariants` the properties that are checked.
 
@@ -31,7 +31,7 @@ from splitbrain.impl.raft.membership import (
 from splitbrain.impl.raft.messages import Snapshot
 from splitbrain.impl.raft.types import Role
 from splitbrain.impl.simulation.raft.cluster import (
-    ChecksumMachine,
+    ChecksumStateMachine,
     Cluster,
     Machine,
     SimulatedServer,
@@ -52,7 +52,7 @@ class Simulation(Cluster):
         setting: Setting,
         *,
         core: type[Raft] = Raft,
-        machine: Callable[[], Machine] = ChecksumMachine,
+        machine: Callable[[], Machine] = ChecksumStateMachine,
     ) -> None:
         super().__init__(seed, setting, core=core, machine=machine)
         self._load = setting.load
@@ -69,7 +69,11 @@ class Simulation(Cluster):
             (load.read_interval_ns, self._start_client_read, "_read"),
             (faults.crash_interval_ns, self._crash_random_servers, "_crash_some"),
             (faults.pause_interval_ns, self._pause_random_server, "_pause_one"),
-            (faults.membership_interval_ns, self._change_membership, "_change_membership"),
+            (
+                faults.membership_interval_ns,
+                self._try_random_membership_change,
+                "_try_random_membership_change",
+            ),
             (faults.transfer_interval_ns, self._transfer_leadership, "_transfer"),
             (faults.snapshot_interval_ns, self._take_snapshot_on_random_server, "_snapshot_one"),
         ):
@@ -82,7 +86,7 @@ class Simulation(Cluster):
             heal_ns = cut_ns + int((0.2 + 0.8 * random.random()) * slot_ns * 0.5)
             self.schedule(cut_ns, _call_action, self._inject_random_partition, random)
             self.schedule(heal_ns, _call_action, self._heal_partition, random)
-        self.advance(duration_ns)
+        self.advance_time(duration_ns)
 
     def _schedule_repeatedly(
         self, interval_ns: int, end_ns: int, action: Callable[[Random], None], purpose: str
@@ -138,7 +142,7 @@ class Simulation(Cluster):
     def _start_read_on_leader(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is core and core.role is Role.LEADER:
             self._requests += 1
-            server.reads[self._requests] = self.committed
+            server.reads[self._requests] = self.committed_index
             core.read_index(self._requests, server.to_local_time_ns(self.now_ns))
             self.run_effects(server, core)
 
@@ -150,11 +154,11 @@ class Simulation(Cluster):
         faults, random = self.faults, self._leader_faults
         if faults.leader_life_ns_max:
             life_ns = int(random.random() * faults.leader_life_ns_max)
-            self.schedule(self.now_ns + life_ns, self._depose_leader, server, server.life)
+            self.schedule(self.now_ns + life_ns, self._crash_or_isolate_leader, server, server.life)
         if random.random() < faults.membership_at_election:
             self._propose_membership_change(server, core, random)
 
-    def _depose_leader(self, server: SimulatedServer, life: int) -> None:
+    def _crash_or_isolate_leader(self, server: SimulatedServer, life: int) -> None:
         """Cut a leader's power, its outgoing links, or all its links."""
         if server.core is None or server.life != life or server.core.role is not Role.LEADER:
             return
@@ -228,7 +232,7 @@ class Simulation(Cluster):
 
     # ---- Operator actions
 
-    def _change_membership(self, random: Random) -> None:
+    def _try_random_membership_change(self, random: Random) -> None:
         leader = self._pick_leader(random)
         if leader is not None:
             self._propose_membership_change(*leader, random)

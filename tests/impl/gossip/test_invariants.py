@@ -32,7 +32,7 @@ def invariants(core: Gossip) -> GossipInvariants:
     other = Gossip("n2", ADDRESS, {}, LAN, Random(2), 0)
     other._me.incarnation = 3
     invariants.record_start(other)
-    invariants.observe(core, [change("joined")])
+    invariants.check_core_state(core, [change("joined")])
     return invariants
 
 
@@ -70,7 +70,7 @@ def test_a_change_that_must_not_be_is_seen(
     core: Gossip, invariants: GossipInvariants, changes: list[MemberChanged], name: str
 ) -> None:
     with pytest.raises(PropertyViolated) as caught:
-        invariants.observe(core, changes)
+        invariants.check_core_state(core, changes)
     assert caught.value.name == name
     assert caught.value.observer == "n1"
     assert caught.value.member == changes[-1].member.name
@@ -99,7 +99,7 @@ def test_a_change_that_must_not_be_is_seen(
 def test_a_change_that_may_be_is_no_violation(
     core: Gossip, invariants: GossipInvariants, changes: list[MemberChanged]
 ) -> None:
-    invariants.observe(core, changes)
+    invariants.check_core_state(core, changes)
     assert invariants.violation is None
 
 
@@ -113,25 +113,25 @@ def test_a_suspicion_lasts_as_long_as_it_was_given_whoever_is_forgotten_meanwhil
         name="n1", config=LAN, now_ns=0, _suspicion_timers={"n2": trial}, _table=table
     )
     invariants = GossipInvariants()
-    invariants.check_suspicion(core, "n2")
+    invariants.check_suspicion_deadline(core, "n2")
     core._table = {"n2": table["n2"], "n3": table["n3"]}
-    invariants.check_suspicion(core, "n2")
+    invariants.check_suspicion_deadline(core, "n2")
     trial.timer.due_ns += 1
     with pytest.raises(PropertyViolated, match="Suspicions End"):
-        invariants.check_suspicion(core, "n2")
+        invariants.check_suspicion_deadline(core, "n2")
 
 
 def test_an_agents_own_incarnation_does_not_go_back_while_it_runs(
     core: Gossip, invariants: GossipInvariants
 ) -> None:
     core._me.incarnation = 5
-    invariants.observe(core, [])
+    invariants.check_core_state(core, [])
     core._me.incarnation = 4
     with pytest.raises(PropertyViolated, match="Own Incarnation"):
-        invariants.observe(core, [])
+        invariants.check_core_state(core, [])
     core._me.incarnation = 1
     invariants.record_start(core)
-    invariants.observe(core, [])
+    invariants.check_core_state(core, [])
 
 
 def unnoticed(pool: Pool, incarnation: int) -> None:
@@ -151,18 +151,18 @@ def unnoticed(pool: Pool, incarnation: int) -> None:
 def test_a_sweep_sees_what_was_not_told(wrong: Callable[[Pool], None], name: str) -> None:
     invariants = GossipInvariants()
     pool = Pool(1)
-    names = pool.start_joined(3, invariants.instrument(Gossip))
+    names = pool.start_joined(3, invariants.instrument_core_class(Gossip))
     for each in names:
-        invariants.check_all_members(pool.core(each))
+        invariants.check_all_member_incarnations(pool.core(each))
     wrong(pool)
     with pytest.raises(PropertyViolated, match=name):
-        invariants.check_all_members(pool.core("n1"))
+        invariants.check_all_member_incarnations(pool.core("n1"))
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
     invariants = GossipInvariants()
-    core = invariants.instrument(Gossip)
+    core = invariants.instrument_core_class(Gossip)
     pool = Pool(seed)
     names = pool.start_joined(7, core)
     random = Random(seed)
@@ -186,6 +186,6 @@ def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
                 pool.join(name, next(other for other in names if other != name))
         pool.run(10 * SECOND)
         for name in names:
-            invariants.check_all_members(pool.core(name))
+            invariants.check_all_member_incarnations(pool.core(name))
     assert invariants.violation is None
     assert pool.changes("failed")

@@ -17,7 +17,7 @@ from splitbrain.impl.gossip import (
     queries,
     wire,
 )
-from splitbrain.impl.gossip.serf import join_instantly
+from splitbrain.impl.gossip.serf import join_pool_without_messages
 
 ASKER = ("127.0.0.9", 7946)
 
@@ -85,7 +85,7 @@ class Pool:
             )
             for number in range(1, count + 1)
         }
-        join_instantly([*self.cores.values()])
+        join_pool_without_messages([*self.cores.values()])
         self.answers: list[QueryResult] = []
 
     def run(self, seconds: int) -> None:

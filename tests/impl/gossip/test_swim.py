@@ -208,7 +208,7 @@ def four() -> Gossip:
 def test_each_other_accuser_shortens_the_suspicion(accusers: str, milliseconds: int) -> None:
     """Lifeguard section IV.B, memberlist suspicion.go `Confirm`: two confirmations expected, 4 s to 24 s."""
     suspicion = Suspicion(accusers[0], 2, 4 * SECOND, 24 * SECOND, 0)
-    news = [suspicion.confirm(accuser) for accuser in accusers[1:]]
+    news = [suspicion.add_confirmation(accuser) for accuser in accusers[1:]]
     assert suspicion.deadline_ns == milliseconds * MILLISECOND
     assert sum(news) == suspicion.confirmations
 

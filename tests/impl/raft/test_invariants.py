@@ -35,19 +35,19 @@ from splitbrain.impl.simulation.raft.settings import Setting
 def cluster() -> Cluster:
     """Three servers, a leader, and a few entries that everybody has applied."""
     cluster = Cluster(1, Setting(servers=3))
-    cluster.advance(1000 * MILLISECOND_NS)
-    server = cluster.servers[cluster.leader().id]
+    cluster.advance_time(1000 * MILLISECOND_NS)
+    server = cluster.servers[cluster.get_current_leader().id]
     for number in range(5):
-        cluster.leader().propose(b"%d" % number, server.to_local_time_ns(cluster.now_ns))
-    cluster.run_effects(server, cluster.leader())
-    cluster.advance(500 * MILLISECOND_NS)
-    assert cluster.committed >= 6
-    assert all(other.applied_index == cluster.committed for other in cluster.servers.values())
+        cluster.get_current_leader().propose(b"%d" % number, server.to_local_time_ns(cluster.now_ns))
+    cluster.run_effects(server, cluster.get_current_leader())
+    cluster.advance_time(500 * MILLISECOND_NS)
+    assert cluster.committed_index >= 6
+    assert all(other.applied_index == cluster.committed_index for other in cluster.servers.values())
     return cluster
 
 
 def follower_of(cluster: Cluster) -> Raft:
-    core = cluster.servers[cluster.list_other_servers(cluster.leader().id)[0]].core
+    core = cluster.servers[cluster.list_other_servers(cluster.get_current_leader().id)[0]].core
     assert core is not None
     return core
 
@@ -79,7 +79,7 @@ def forget_what_was_acknowledged(cluster: Cluster) -> Raft:
 
 
 def rewrite_as_leader(cluster: Cluster) -> Raft:
-    core = cluster.leader()
+    core = cluster.get_current_leader()
     rewritten(core, core.last_index, core.term)
     return core
 
@@ -101,11 +101,11 @@ def have_another_past(cluster: Cluster) -> Raft:
 
 def commit_another_entry(cluster: Cluster) -> Raft:
     """One that was not there to compare with what others have: of a term of its own."""
-    leader, core = cluster.leader(), follower_of(cluster)
+    leader, core = cluster.get_current_leader(), follower_of(cluster)
     for server, term in ((leader, leader.term), (core, core.term + 1)):
         server.log.append(Entry(server.last_index + 1, term, int(EntryKind.COMMAND), b""))
     leader.commit_index += 1
-    cluster.invariants.observe(leader)
+    cluster.invariants.check_core_state(leader)
     core.commit_index += 1
     return core
 
@@ -135,7 +135,7 @@ def use_another_configuration(cluster: Cluster) -> Raft:
 
 
 def keep_a_configuration_that_was_dropped(cluster: Cluster) -> Raft:
-    core = cluster.leader()
+    core = cluster.get_current_leader()
     server = cluster.servers[core.id]
     core.log.append(Entry(core.last_index + 1, core.term, int(EntryKind.CONFIGURATION), b""))
     core.log.truncate(core.last_index)
@@ -167,7 +167,7 @@ def test_a_broken_promise_is_seen_at_the_next_observation(
 ) -> None:
     core = wrong(cluster)
     with pytest.raises(PropertyViolated) as caught:
-        cluster.invariants.observe(core)
+        cluster.invariants.check_core_state(core)
     assert caught.value.name == name
     assert core.id in caught.value.servers
     assert caught.value.expected != caught.value.found
@@ -177,7 +177,7 @@ def test_a_broken_promise_is_seen_at_the_next_observation(
 def test_a_violation_names_servers_term_index_and_both_values(cluster: Cluster) -> None:
     core = have_another_entry(cluster)
     with pytest.raises(PropertyViolated) as caught:
-        cluster.invariants.observe(core)
+        cluster.invariants.check_core_state(core)
     violation = caught.value
     assert violation.index == core.last_index
     assert violation.term == core.log.last_term
@@ -187,9 +187,9 @@ def test_a_violation_names_servers_term_index_and_both_values(cluster: Cluster) 
 
 def test_an_observation_of_every_server_at_any_time_finds_nothing_in_a_good_cluster(cluster: Cluster) -> None:
     for _ in range(100):
-        cluster.advance(MILLISECOND_NS)
+        cluster.advance_time(MILLISECOND_NS)
         for _, core in cluster.list_running_servers():
-            cluster.invariants.observe(core)
+            cluster.invariants.check_core_state(core)
     assert cluster.invariants.violation is None
 
 
@@ -207,7 +207,7 @@ def test_a_server_that_leads_a_term_again_after_a_restart_is_seen() -> None:
 
 def voter(invariants: RaftInvariants) -> Raft:
     """A server in term 1 that knows of no vote, as after a restart, long after it heard a leader."""
-    core = make_follower("1", core=invariants.instrument(Raft))
+    core = make_follower("1", core=invariants.instrument_core_class(Raft))
     core.leader_contact_ns = -NEVER_NS
     return core
 
@@ -260,7 +260,7 @@ def applied(*entries: Entry) -> RaftInvariants:
     for core in cores:
         invariants.record_start(core)
         core.commit_index = 3
-        invariants.observe(core)
+        invariants.check_core_state(core)
     for entry in cores[0].log.slice(1, 3):
         invariants.check_applied_entry("1", entry)
     for entry in entries:
@@ -334,7 +334,7 @@ def test_a_lease_for_reads_of_a_leader_that_has_not_applied_what_was_acknowledge
         old = make_follower("1", log=(1, 1))
         invariants.record_start(old)
         old.commit_index = 2
-        invariants.observe(old)
+        invariants.check_core_state(old)
         new = make_follower("2", log=(1, 1), core=core)
         make_leader(new)
         drain_messages(new)
@@ -348,7 +348,7 @@ def test_a_snapshot_of_what_nobody_has_committed_is_seen(cluster: Cluster) -> No
     core.log.reset(index, core.term, core.commit_index)
     core.commit_index = index
     with pytest.raises(PropertyViolated, match="no server had committed"):
-        cluster.invariants.observe(core)
+        cluster.invariants.check_core_state(core)
 
 
 def test_a_snapshot_is_taken_on_trust_only_at_the_beginning() -> None:
@@ -372,7 +372,7 @@ def test_a_snapshot_is_taken_on_trust_only_at_the_beginning() -> None:
 
 def test_watching_reports_starts_inputs_and_what_is_applied() -> None:
     invariants = RaftInvariants()
-    core = make_follower(configuration=make_configuration("1"), core=invariants.instrument(Raft))
+    core = make_follower(configuration=make_configuration("1"), core=invariants.instrument_core_class(Raft))
     make_leader(core)
     drain_messages(core)
     assert invariants.leaders == {core.term: "1"}
@@ -399,6 +399,6 @@ def test_an_observation_costs_no_more_with_a_longer_log() -> None:
             return original(first, last)
 
         core.log.slice = counted  # type: ignore[method-assign]
-        invariants.observe(core)
+        invariants.check_core_state(core)
         looked_at.append(sum(last - first + 1 for first, last in slices))
     assert looked_at == [1, 1]

@@ -227,7 +227,7 @@ def test_a_candidate_without_a_result_times_out_and_starts_over() -> None:
 def test_election_timeouts_are_random_in_a_fixed_interval() -> None:
     """5.2: "election timeouts are chosen randomly from a fixed interval": ours is [T, 2T)."""
     timeouts = [
-        Raft("1", Config(), RestoredState(), Random(seed), 0)._draw_timeout_ns(T) for seed in range(100)
+        Raft("1", Config(), RestoredState(), Random(seed), 0)._randomize_timeout_ns(T) for seed in range(100)
     ]
     assert all(T <= timeout < 2 * T for timeout in timeouts)
     assert max(timeouts) - min(timeouts) > T * 9 // 10

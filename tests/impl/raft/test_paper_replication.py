@@ -389,5 +389,5 @@ def test_messages_that_come_twice_do_no_harm() -> None:
     """5.5: "Raft RPCs are idempotent, so this causes no harm." Each message of a run is delivered twice."""
     simulation = Simulation(1, Setting(servers=3, faults=Faults(duplication=1.0)))
     simulation.run(10**9)
-    simulation.converge(10**9)
-    assert simulation.committed > 100
+    simulation.heal_and_check_liveness(10**9)
+    assert simulation.committed_index > 100

@@ -39,7 +39,7 @@ def simulate(seed: int, setting: Setting) -> Simulation:
     """Two seconds of faults (twenty election timeouts), then at most five to converge."""
     simulation = Simulation(seed, setting)
     simulation.run(2000 * MILLISECOND_NS)
-    simulation.converge(5000 * MILLISECOND_NS)
+    simulation.heal_and_check_liveness(5000 * MILLISECOND_NS)
     return simulation
 
 
@@ -117,19 +117,19 @@ def test_a_healthy_cluster_gets_work_done() -> None:
     """Without faults there is one election, and everything asked for is done."""
     simulation = simulate(1, Setting(servers=5))
     assert len(simulation.invariants.leaders) == 1
-    assert simulation.committed > 1000
+    assert simulation.committed_index > 1000
     assert simulation.reached["reads"] > 200
 
 
 def test_a_run_is_decided_by_its_seed() -> None:
-    assert simulate(5, mixture(5)).fingerprint() == simulate(5, mixture(5)).fingerprint()
-    assert simulate(5, mixture(5)).fingerprint() != simulate(6, mixture(5)).fingerprint()
+    assert simulate(5, mixture(5)).compute_run_checksum() == simulate(5, mixture(5)).compute_run_checksum()
+    assert simulate(5, mixture(5)).compute_run_checksum() != simulate(6, mixture(5)).compute_run_checksum()
 
 
 def test_a_run_is_the_same_in_another_process_with_another_hash_seed() -> None:
     program = (
         "from tests.impl.raft.test_simulation import mixture, simulate\n"
-        "print([simulate(seed, mixture(seed)).fingerprint() for seed in range(8)])"
+        "print([simulate(seed, mixture(seed)).compute_run_checksum() for seed in range(8)])"
     )
     told = [
         subprocess.run(
@@ -166,7 +166,7 @@ def test_a_cluster_that_cannot_converge_is_found_out() -> None:
             self.cut([("1", "2"), ("2", "1")])
 
     with pytest.raises(PropertyViolated, match="Liveness"):
-        Unhealable(1, Setting(servers=2)).converge(1000 * MILLISECOND_NS)
+        Unhealable(1, Setting(servers=2)).heal_and_check_liveness(1000 * MILLISECOND_NS)
 
 
 def test_messages_that_beget_messages_are_found_out() -> None:
@@ -178,4 +178,4 @@ def test_messages_that_beget_messages_are_found_out() -> None:
 
     simulation.schedule(0, twice, None, None)
     with pytest.raises(PropertyViolated, match="Message Storm"):
-        simulation.advance(MILLISECOND_NS)
+        simulation.advance_time(MILLISECOND_NS)

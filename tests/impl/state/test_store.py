@@ -44,7 +44,7 @@ def test_a_query_is_told_of_all_that_it_rests_on_and_of_nothing_else(store: Stor
     for name in ("c", "a", "b/3"):
         store[SILENT].put(4, Row(name))
         store[ROWS].put(4, Row(name))
-        store.wake()
+        store.wake_watches_of_changed_keys()
     assert woken == ["a", "b/"]
 
 

@@ -83,11 +83,11 @@ def test_of_a_deleted_tree_all_are_told_as_if_it_had_gone_one_by_one(
     watches = Watches(touched)
     for is_key, name in watched:
         (watches.on_key if is_key else watches.on_prefix)(name, lambda: None)
-    watches.touch_sorted_keys(sorted(keys))
+    watches.mark_sorted_keys_changed(sorted(keys))
     at_once = list(touched)
     touched.clear()
     for key in sorted(keys):
-        watches.touch(key)
+        watches.mark_key_changed(key)
     assert at_once == list(touched)
 
 

@@ -22,13 +22,13 @@ def replace_section(text: str, heading: str, body: str) -> str:
     return f"{text[: found.start()]}{section}{chr(10) if rest else ''}{rest}"
 
 
-def section(text: str, heading: str) -> str | None:
+def find_section(text: str, heading: str) -> str | None:
     """Return the body of the section `## heading`, or None if there is no such section."""
     found = re.search(rf"^## {re.escape(heading)}\n(.*?)(?=^## |\Z)", text, re.MULTILINE | re.DOTALL)
     return None if found is None else found[1].strip()
 
 
-def put(path: Path, heading: str, body: str) -> None:
+def write_section(path: Path, heading: str, body: str) -> None:
     """Write the section `## heading` into the file at `path`, creating the file if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(replace_section(path.read_text() if path.exists() else "", heading, body))

@@ -1,7 +1,7 @@
 """Seeded scenarios, called grounds, that the Raft and gossip cores must survive.
 
 A ground is a function of a system's classes and a seed. If the system misbehaves, the ground raises
-PropertyViolated (of Raft or gossip), PromiseBroken, or InvariantViolation, by which the Raft core stops
+PropertyViolated (of Raft or gossip), RequirementViolated, or InvariantViolation, by which the Raft core stops
 itself. Most grounds inject random faults. A *drill* is a scripted ground that tests one step of a protocol.
 """
 
@@ -35,7 +35,7 @@ from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.gossip.invariants import PropertyViolated as GossipViolated
 from splitbrain.impl.simulation.gossip.pool import Pool
 from splitbrain.impl.simulation.raft.cluster import (
-    ChecksumMachine,
+    ChecksumStateMachine,
     Cluster,
     Machine,
     make_placeholder_address,
@@ -67,7 +67,7 @@ class System:
 Ground = Callable[[System, int], None]
 
 
-class PromiseBroken(AssertionError):
+class RequirementViolated(AssertionError):
     """A scenario's own requirement, other than an invariant, was violated. `name` identifies the
     requirement."""
 
@@ -80,13 +80,13 @@ class PromiseBroken(AssertionError):
 
 
 def simulate(
-    system: System, seed: int, setting: Setting, machine: Callable[[], Machine] = ChecksumMachine
+    system: System, seed: int, setting: Setting, machine: Callable[[], Machine] = ChecksumStateMachine
 ) -> None:
     """Inject faults for two seconds (twenty election timeouts), then require convergence within five
     seconds."""
     simulation = Simulation(seed, setting, core=system.raft, machine=machine)
     simulation.run(2000 * MILLISECOND_NS)
-    simulation.converge(5000 * MILLISECOND_NS)
+    simulation.heal_and_check_liveness(5000 * MILLISECOND_NS)
 
 
 def mixed_faults(system: System, seed: int) -> None:
@@ -245,10 +245,10 @@ def a_leader_fails(system: System, seed: int) -> None:
     """Crash the leader of five servers with equal link delays, and require a new leader within six
     election timeouts."""
     cluster = Cluster(seed, Setting(servers=5, faults=STEADY), core=system.raft)
-    cluster.advance(1000 * MILLISECOND_NS)
+    cluster.advance_time(1000 * MILLISECOND_NS)
     _require(cluster.list_leaders(), "Liveness", "nobody leads after ten election timeouts")
-    cluster.crash(cluster.servers[cluster.leader().id])
-    cluster.advance(6 * cluster.config.election_timeout_ns)
+    cluster.crash(cluster.servers[cluster.get_current_leader().id])
+    cluster.advance_time(6 * cluster.config.election_timeout_ns)
     _require(cluster.list_leaders(), "Liveness", "nobody leads six election timeouts after the leader failed")
 
 
@@ -260,39 +260,39 @@ def leaders_that_leave(system: System, seed: int) -> None:
         cluster.run(150 * MILLISECOND_NS)
         if not cluster.list_leaders():
             continue
-        core = cluster.leader()
+        core = cluster.get_current_leader()
         absent = [name for name in cluster.servers if name not in core.configuration.voters]
         change = AddVoter(absent[0], make_placeholder_address(absent[0])) if absent else RemoveServer(core.id)
         with suppress(ProposalRefused):  # the last change may be under way
             _change_members(cluster, core.id, change)
-    cluster.converge(5000 * MILLISECOND_NS)
+    cluster.heal_and_check_liveness(5000 * MILLISECOND_NS)
 
 
 def a_quiet_failover(system: System, seed: int) -> None:
     """The leader fails after writes have stopped. The next leader must still answer a read."""
     cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=WRITES), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
-    cluster.crash(cluster.servers[cluster.leader().id])
-    cluster.advance(6 * cluster.config.election_timeout_ns)
-    leader = cluster.leader()
+    cluster.crash(cluster.servers[cluster.get_current_leader().id])
+    cluster.advance_time(6 * cluster.config.election_timeout_ns)
+    leader = cluster.get_current_leader()
     server = cluster.servers[leader.id]
-    server.reads[0] = cluster.committed
+    server.reads[0] = cluster.committed_index
     leader.read_index(0, server.to_local_time_ns(cluster.now_ns))
     cluster.run_effects(server, leader)
-    cluster.advance(cluster.config.election_timeout_ns)
+    cluster.advance_time(cluster.config.election_timeout_ns)
     _require(0 not in server.reads, "Liveness", f"{leader.id} leads, and answers no read while nobody writes")
 
 
 def a_deaf_server_hears_again(system: System, seed: int) -> None:
     """A server can send but not receive for ten election timeouts. It must not disturb the leader."""
     cluster = Cluster(seed, Setting(servers=3, faults=STEADY), core=system.raft)
-    cluster.advance(1000 * MILLISECOND_NS)
-    leader, term = cluster.leader(), cluster.leader().term
+    cluster.advance_time(1000 * MILLISECOND_NS)
+    leader, term = cluster.get_current_leader(), cluster.get_current_leader().term
     deaf = cluster.list_other_servers(leader.id)[0]
     cluster.cut((other, deaf) for other in cluster.list_other_servers(deaf))
-    cluster.advance(10 * cluster.config.election_timeout_ns)
+    cluster.advance_time(10 * cluster.config.election_timeout_ns)
     cluster.heal()
-    cluster.advance(5 * cluster.config.election_timeout_ns)
+    cluster.advance_time(5 * cluster.config.election_timeout_ns)
     undisturbed = leader in [core for _, core in cluster.list_leaders()] and leader.term == term
     _require(undisturbed, "Undisturbed Leader", f"{deaf} came back, and term {term} of {leader.id} ended")
 
@@ -303,12 +303,12 @@ def a_transfer_under_load(system: System, seed: int) -> None:
     load = ClientLoad(proposal_interval_ns=MILLISECOND_NS, read_interval_ns=0)
     cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=load), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
-    leader = cluster.leader()
+    leader = cluster.get_current_leader()
     server = cluster.servers[leader.id]
     leader.transfer_leadership(None, server.to_local_time_ns(cluster.now_ns))
     cluster.run_effects(server, leader)
     cluster.run(cluster.config.election_timeout_ns)
-    _require(cluster.leader() is not leader, "Liveness", f"{leader.id} could not hand over")
+    _require(cluster.get_current_leader() is not leader, "Liveness", f"{leader.id} could not hand over")
 
 
 def two_leaders_change_members(system: System, seed: int) -> None:
@@ -320,24 +320,24 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     elect 1.
     """
     cluster = Cluster(seed, Setting(servers=4, spares=1, faults=STEADY), core=system.raft)
-    cluster.advance(1000 * MILLISECOND_NS)
-    one, five = cluster.leader().id, "5"
+    cluster.advance_time(1000 * MILLISECOND_NS)
+    one, five = cluster.get_current_leader().id, "5"
     rest = cluster.list_other_servers(one, five)
     cluster.partition([one, five], rest)
     _change_members(cluster, one, AddVoter(five, make_placeholder_address(five)))
     while not any(server.id in rest for server, _ in cluster.list_leaders()):
-        cluster.advance(MILLISECOND_NS // 10)
-    two = cluster.leader().id
+        cluster.advance_time(MILLISECOND_NS // 10)
+    two = cluster.get_current_leader().id
     _, four = (name for name in rest if name != two)
     cluster.partition([four], cluster.list_other_servers(four))
     try:
         _change_members(cluster, two, RemoveServer(one))
     except ConfigurationChangeRefused:
         return
-    cluster.advance(40 * MILLISECOND_NS)
+    cluster.advance_time(40 * MILLISECOND_NS)
     cluster.heal()
     cluster.partition([one, four, five], [name for name in rest if name != four])
-    cluster.advance(2000 * MILLISECOND_NS)
+    cluster.advance_time(2000 * MILLISECOND_NS)
 
 
 def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer) -> None:
@@ -353,7 +353,7 @@ def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer
 def start_pool(system: System, seed: int, count: int, **options: Any) -> tuple[Pool, list[str], type[Gossip]]:
     """Start a converged pool of agents n1 to n`count` whose invariants are checked. Return the pool, the
     names, and the instrumented class for starting more agents."""
-    core = GossipInvariants().instrument(system.gossip)
+    core = GossipInvariants().instrument_core_class(system.gossip)
     pool = Pool(seed, **options)
     return pool, pool.start_joined(count, core), core
 
@@ -362,7 +362,9 @@ def news_in_any_order(system: System, seed: int) -> None:
     """Alive and dead messages are delayed, duplicated and reordered. The highest incarnation must win, and
     dead wins a tie (SWIM section 4.2)."""
     random = Random(f"{seed} news")
-    core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
+    core = GossipInvariants().instrument_core_class(system.gossip)(
+        "n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0
+    )
     address = wire.pack_ip_address("10.0.0.2")
     news: list[Alive | Dead] = [Alive(1, "n2", address, 7946, b"", VERSIONS)]
     for _ in range(12):
@@ -391,12 +393,12 @@ def restart_after_many_lives(system: System, seed: int) -> None:
         pool.input("n2", lambda agent, now_ns, number=number: agent.set_tags({"life": str(number)}, now_ns))  # type: ignore[misc]
     pool.run(3 * SECOND)
     pool.kill("n2")
-    _require_within(
+    _require_condition_within(
         pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 5), "Detection"
     )
     pool.start("n2", core=core)
     pool.join("n2", "n1")
-    _require_within(pool, pool.all_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
+    _require_condition_within(pool, pool.all_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
 
 
 def a_member_fails(system: System, seed: int) -> None:
@@ -404,7 +406,7 @@ def a_member_fails(system: System, seed: int) -> None:
     without ever clearing their suspicion of it."""
     pool, _, _ = start_pool(system, seed, 4)
     pool.kill("n2")
-    _require_within(
+    _require_condition_within(
         pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4), "Detection"
     )
     _require(not pool.changes("cleared", "n2"), "No Doubt", "the suspicion of a dead member was taken back")
@@ -421,7 +423,9 @@ def one_bad_link(system: System, seed: int) -> None:
 def late_acks(system: System, seed: int) -> None:
     """Require an agent to detect one dead peer among nine, although the other peers ack each ping so late
     that the ack arrives during the next probe."""
-    core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
+    core = GossipInvariants().instrument_core_class(system.gossip)(
+        "n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0
+    )
     for number in range(2, 11):
         alive = Alive(1, f"n{number}", wire.pack_ip_address(f"10.0.0.{number}"), 7946, b"", VERSIONS)
         core.on_datagram(
@@ -444,7 +448,7 @@ def late_acks(system: System, seed: int) -> None:
                 pings = [each for each in wire.decode_packet(effect.data) if isinstance(each, Ping)]
                 due_ns = now_ns + LAN.probe_interval_ns + 50 * MILLISECOND
                 acks += [(due_ns, Ack(ping.sequence)) for ping in pings]
-    raise PromiseBroken("Detection", "a dead member was not found out, because of others' late acks")
+    raise RequirementViolated("Detection", "a dead member was not found out, because of others' late acks")
 
 
 def a_deaf_member(system: System, seed: int) -> None:
@@ -461,13 +465,15 @@ def a_healed_partition(system: System, seed: int) -> None:
     members see each other as alive again, with no new failures."""
     pool, names, _ = start_pool(system, seed, 6)
     pool.partition(names[:3], names[3:])
-    _require_within(
+    _require_condition_within(
         pool, lambda: len(pool.changes("failed")) == 18, formulas.detection_bound_ns(LAN, 6), "Detection"
     )
     pool.run(10 * SECOND)
     pool.heal()
     before = len(pool.changes("failed"))
-    _require_within(pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence")
+    _require_condition_within(
+        pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence"
+    )
     after = len(pool.changes("failed"))
     _require(before == after, "No False Failure", "who is up and connected was declared failed after a heal")
 
@@ -478,7 +484,7 @@ def a_graceful_leave(system: System, seed: int) -> None:
     pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(3 * SECOND)
     pool.kill("n2")
-    _require_within(pool, lambda: pool.seen_by_all("n2", "left"), 30 * SECOND, "Leaving")
+    _require_condition_within(pool, lambda: pool.seen_by_all("n2", "left"), 30 * SECOND, "Leaving")
 
 
 def an_event_under_loss(system: System, seed: int) -> None:
@@ -529,18 +535,20 @@ def a_name_moves(system: System, seed: int) -> None:
     pool.kill("n2")
     pool.start("n2", core=core, address=("10.9.9.9", 7946))
     pool.join("n2", "n1")
-    _require_within(pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 4, 0), "Name Ownership")
+    _require_condition_within(
+        pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 4, 0), "Name Ownership"
+    )
 
 
-def _require_within(pool: Pool, condition: Callable[[], bool], limit_ns: int, name: str) -> None:
+def _require_condition_within(pool: Pool, condition: Callable[[], bool], limit_ns: int, name: str) -> None:
     try:
         pool.run_until(condition, limit_ns)
     except AssertionError as error:
         if isinstance(error, GossipViolated):
             raise
-        raise PromiseBroken(name, str(error)) from None
+        raise RequirementViolated(name, str(error)) from None
 
 
 def _require(holds: object, name: str, text: str) -> None:
     if not holds:
-        raise PromiseBroken(name, text)
+        raise RequirementViolated(name, text)

@@ -16,7 +16,7 @@ from splitbrain.impl.raft import InvariantViolation, Raft
 from splitbrain.impl.simulation.gossip.invariants import PropertyViolated as GossipViolated
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated as RaftViolated
 from tests.support.mutants import grounds
-from tests.support.mutants.grounds import Ground, PromiseBroken, System
+from tests.support.mutants.grounds import Ground, RequirementViolated, System
 
 THE_CORE = "the core's own check"
 """The name of the check that found a bug if the core stopped itself by raising InvariantViolation."""
@@ -96,7 +96,7 @@ def run_trial(system: System, ground: Ground, seed: int) -> str | None:
     """Run the scenario `ground` with one seed, and return the name of the violated property, or None."""
     try:
         ground(system, seed)
-    except (RaftViolated, GossipViolated, PromiseBroken) as violation:
+    except (RaftViolated, GossipViolated, RequirementViolated) as violation:
         return violation.name
     except InvariantViolation:
         return THE_CORE
