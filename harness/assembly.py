@@ -146,7 +146,7 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
     )
 
 
-def probe_capabilities(world: World, nemesis: str) -> dict[str, Any]:
+def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     """Ask the world's hosts which optional faults they support.
 
     Return the answer as values for two `TestRecord` fields: `besides` lists the supported capabilities, and

@@ -135,7 +135,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
     """
     if any(FIXTURE in getattr(item, "fixturenames", ()) for item in items):
         if get_option_value(config.option, "nightly"):
-            config.stash[_HEADER] = config.stash[_NIGHT].header()
+            config.stash[_HEADER] = config.stash[_NIGHT].format_header_lines()
             return
         _choose_world(config)
         if not hasattr(config, "workerinput"):
@@ -265,7 +265,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if get_option_value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
-    if (unused := validate.explain_unused_interval(config.option)) is not None:
+    if (unused := validate.explain_ineffective_fault_timing_option(config.option)) is not None:
         lines.append(f"splitbrain: {unused}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:

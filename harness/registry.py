@@ -177,7 +177,7 @@ def extend_module_search_path(directories: Sequence[Path]) -> Iterator[None]:
     finally:
         for directory in list_used_search_directories():
             new = set(sys.modules) - loaded
-            theirs = {name for name in new if "." not in name and _is_module_in(directory, name)}
+            theirs = {name for name in new if "." not in name and _is_loaded_from_directory(directory, name)}
             for name in new:
                 if name.partition(".")[0] in theirs:
                     del sys.modules[name]
@@ -193,7 +193,7 @@ def list_used_search_directories() -> list[Path]:
     return [directory for directory in _also_searched if str(directory) in sys.path]
 
 
-def _is_module_in(directory: Path, top_level_name: str) -> bool:
+def _is_loaded_from_directory(directory: Path, top_level_name: str) -> bool:
     members = getattr(sys.modules[top_level_name], "__dict__", {})
     places = members.get("__path__") or [members.get("__file__")]
     return any(place and Path(place).parent == directory for place in places)

@@ -65,7 +65,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return code
 
 
-class _Parser(argparse.ArgumentParser):
+class _ArgumentParser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
         self.exit(USAGE_ERROR, f"{self.prog}: {make_printable(message)}\n")
@@ -75,7 +75,7 @@ def _build_parser() -> argparse.ArgumentParser:
     from splitbrain.harness import options as run_options
     from splitbrain.harness.cli import check, clean, hosts, hunt, index, night, simulation, survey
 
-    parser = _Parser(
+    parser = _ArgumentParser(
         prog="splitbrain",
         description="Test a distributed system under faults, check the recorded histories, and find and "
         "shrink failures in a deterministic simulator.",

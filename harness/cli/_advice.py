@@ -24,7 +24,7 @@ _CHECKERS: Mapping[str, Collection[str]] = {
 """The functions of each checker that is not a linearizability model, and so does not declare them."""
 
 
-class UnknownVerdictChecker:
+class AlwaysUnknownChecker:
     """A checker that always returns `unknown`.
 
     `splitbrain check` uses it instead of the default register model if the history does not look like a
@@ -59,7 +59,7 @@ def suggest_model_option(history: History, model: str, models: Mapping[str, Coll
     )
 
 
-def advise_if_not_register(history: History) -> str | None:
+def suggest_model_for_non_register_history(history: History) -> str | None:
     """Return advice on choosing a `--model` if the history does not look like a register test, or else None.
 
     Jepsen's long-fork, comments and sequential tests also call their operations "read" and "write". The

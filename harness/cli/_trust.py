@@ -14,13 +14,13 @@ def add_trust_option(parser: argparse.ArgumentParser, command: Command, allows: 
     The option's help text begins with `allows`, which says what the option permits.
     """
 
-    def run_with_link_trust(options: argparse.Namespace) -> int:
+    def run_with_symlink_policy(options: argparse.Namespace) -> int:
         from splitbrain.harness.store import paths
 
-        with paths.trust_links(options.trust):
+        with paths.allow_external_symlinks(options.trust):
             return command(options)
 
     parser.add_argument(
         "--trust", action="store_true", help=f"{allows}; use it only for files that you trust"
     )
-    parser.set_defaults(run=run_with_link_trust)
+    parser.set_defaults(run=run_with_symlink_policy)

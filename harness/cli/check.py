@@ -125,10 +125,10 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.checkers.linearizability.models import UnknownModel
     from splitbrain.harness import registry
     from splitbrain.harness.report.embedded_run import NoEmbeddedRun
-    from splitbrain.harness.run.checking import pick_most_severe
-    from splitbrain.harness.run.progress import show_compilation
+    from splitbrain.harness.run.checking import pick_most_severe_outcome
+    from splitbrain.harness.run.progress import show_compilation_progress
     from splitbrain.harness.store import EXIT_CODES, StoreError
-    from splitbrain.harness.store.errors import format_without_store_advice
+    from splitbrain.harness.store.errors import format_error_without_store_hint
     from splitbrain.harness.trust import TrustRequired, search_path
     from splitbrain.nemesis import NemesisError
 
@@ -154,10 +154,10 @@ def _run_check(options: argparse.Namespace) -> int:
         for history in histories:
             try:
                 with (
-                    show_compilation("splitbrain check:", sys.stderr),
-                    search_path.allow_imports_near(history, is_trusted=options.trust),
+                    show_compilation_progress("splitbrain check:", sys.stderr),
+                    search_path.allow_imports_near_file(history, is_trusted=options.trust),
                 ):
-                    results, advice = _check_run_history_or_report(history, options)
+                    results, advice = _check_input_path(history, options)
             except (
                 BrokenHistory,
                 limits.LimitExceeded,
@@ -171,7 +171,7 @@ def _run_check(options: argparse.Namespace) -> int:
             ) as error:
                 broken = True
                 _print_to_stderr(
-                    f"{history}: broken: {format_without_store_advice(error) or 'out of memory'}"
+                    f"{history}: broken: {format_error_without_store_hint(error) or 'out of memory'}"
                 )
                 continue
             outcomes.append(results.outcome)
@@ -182,7 +182,7 @@ def _run_check(options: argparse.Namespace) -> int:
             if advice is not None:
                 sys.stdout.flush()
                 _print_to_stderr(f"{history}: {advice}")
-    return BROKEN_INPUT if broken else EXIT_CODES[pick_most_severe(outcomes)]
+    return BROKEN_INPUT if broken else EXIT_CODES[pick_most_severe_outcome(outcomes)]
 
 
 def _is_custom_model(model: str) -> bool:
@@ -297,7 +297,7 @@ def _suggest_model(history: History, model: str) -> str | None:
     )
 
 
-def _check_run_history_or_report(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
+def _check_input_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
     """Check the run directory, history file or HTML report at `path`.
 
     Return the results, and advice on another `--model` if the chosen model does not suit the history.
@@ -305,13 +305,13 @@ def _check_run_history_or_report(path: Path, options: argparse.Namespace) -> tup
     from splitbrain.harness.report import embedded_run
 
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
-        return _check_run_or_history(path, options)
+        return _check_stored_run_or_history_file(path, options)
     with tempfile.TemporaryDirectory() as directory:
         embedded_run.unpack(path, Path(directory))
-        return _check_run_or_history(Path(directory), options, untrusted=not options.trust)
+        return _check_stored_run_or_history_file(Path(directory), options, untrusted=not options.trust)
 
 
-def _check_run_or_history(
+def _check_stored_run_or_history_file(
     path: Path, options: argparse.Namespace, *, untrusted: bool = False
 ) -> tuple[Results, str | None]:
     """Check a stored run or a history file. Return the results, and advice if the model did not fit.
@@ -335,11 +335,14 @@ def _check_run_or_history(
         default = _choose_default_model(history) if options.initial is None else _DEFAULT_MODEL
         results = judge(history, [_build_checker(options, default, is_own_run=is_own_run)], [])
         if results.outcome == "invalid" and options.model is None and not is_own_run:
-            from splitbrain.harness.cli._advice import UnknownVerdictChecker, advise_if_not_register
+            from splitbrain.harness.cli._advice import (
+                AlwaysUnknownChecker,
+                suggest_model_for_non_register_history,
+            )
 
-            if doubt := advise_if_not_register(history):
+            if doubt := suggest_model_for_non_register_history(history):
                 return judge(
-                    history, [UnknownVerdictChecker()], []
+                    history, [AlwaysUnknownChecker()], []
                 ), f"{doubt}, or --model={default} for a register"
         return results, _suggest_model(
             history, options.model or default

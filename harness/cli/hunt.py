@@ -61,7 +61,7 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
 
     root = Path(get_option_value(options, "store"))
     try:
-        machines = night.choose_machines(options)
+        machines = night.create_worker_pool(options)
         writer, space = _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
     except (
         PlanError,
@@ -88,7 +88,7 @@ def _list_options_for_every_trial(options: argparse.Namespace) -> list[str]:
 
 def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
     from splitbrain.harness.hunt import session
-    from splitbrain.harness.hunt.space import build_space
+    from splitbrain.harness.hunt.space import build_trial_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.options import resolve
     from splitbrain.harness.store import night as record
@@ -96,15 +96,15 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter,
     budget = plan.parse_duration(get_option_value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _print_line(f"The hunt uses the simulator: {missing}")
-    space = build_space(_list_options_for_every_trial(options), is_local=options.on is None)
+    space = build_trial_space(_list_options_for_every_trial(options), is_local=options.on is None)
     seed = get_option_value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
-    planned = session.create_record(space, budget, seed, options.trials)
+    planned = session.create_hunt_record(space, budget, seed, options.trials)
     return record.create(root, planned), space
 
 
 def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
-    from splitbrain.harness.hunt.space import build_space
+    from splitbrain.harness.hunt.space import build_trial_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
 
@@ -127,8 +127,8 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
                 "to extend it"
             )
         if not options.trust:
-            _check_hunt_trust(writer)
-        space = build_space(hunt.options, is_local=options.on is None)
+            _require_trust_to_resume_hunt(writer)
+        space = build_trial_space(hunt.options, is_local=options.on is None)
         if budget is not None:
             stored.budget_seconds = stored.spent_seconds + plan.parse_duration(budget)
         if options.trials is not None or stored.finished is not None:
@@ -140,7 +140,7 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
     return writer, space
 
 
-def _check_hunt_trust(writer: RecordWriter) -> None:
+def _require_trust_to_resume_hunt(writer: RecordWriter) -> None:
     """Check that the hunt may be resumed without `--trust`.
 
     Raises TrustRequired, WrongOption, UnknownName.
@@ -153,7 +153,7 @@ def _check_hunt_trust(writer: RecordWriter) -> None:
 
 
 def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
-    return night.format_resume_hint("hunt", root, lambda: _check_hunt_trust(writer))
+    return night.format_resume_hint("hunt", root, lambda: _require_trust_to_resume_hunt(writer))
 
 
 def _run_hunt_and_print_summary(
@@ -167,7 +167,7 @@ def _run_hunt_and_print_summary(
 
     stopped: tuple[str, int] | None = None
     try:
-        session.run(writer, space, root, machines, _print_line)
+        session.run_hunt(writer, space, root, machines, _print_line)
     except KeyboardInterrupt:
         stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", night.INTERRUPTED
     except StoreError as error:

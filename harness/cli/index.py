@@ -59,7 +59,7 @@ def add_index_commands(commands: Any) -> None:
 def _rebuild_index(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.store import StoreError, formats
-    from splitbrain.harness.store.errors import format_without_store_advice
+    from splitbrain.harness.store.errors import format_error_without_store_hint
 
     if not options.store.is_dir():
         return _report_missing_store("index", options.store)
@@ -67,7 +67,7 @@ def _rebuild_index(options: argparse.Namespace) -> int:
         formats.check_store_formats(options.store)
         _print_line(str(index.update(options.store, again=True)))
     except StoreError as error:
-        return _report_error(f"splitbrain index: {format_without_store_advice(error)}", BROKEN_INPUT)
+        return _report_error(f"splitbrain index: {format_error_without_store_hint(error)}", BROKEN_INPUT)
     return 0
 
 

@@ -73,7 +73,7 @@ def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "on
     )
 
 
-def choose_machines(options: argparse.Namespace) -> Machines:
+def create_worker_pool(options: argparse.Namespace) -> Machines:
     """Return the machines that `--on` and `--jobs` choose. Raises PlanError, DaskClusterUnavailable."""
     from splitbrain.harness.night.dask import Cluster
     from splitbrain.harness.night.plan import PlanError
@@ -105,14 +105,14 @@ def _run_night_command(options: argparse.Namespace) -> int:
                     " ".join(filter(None, [_format_entry_name(entry), _format_scheduling_reason(entry)]))
                 )
             return 0
-        machines = choose_machines(options)
+        machines = create_worker_pool(options)
         if options.resume:
             writer = _open_night_to_resume(root, options)
         else:
             writer = record.create(root, *_plan_night_and_hunts(options, options.plan))
         try:
             if options.resume and not options.trust:
-                _check_night_trust(writer)
+                _require_trust_to_resume_night(writer)
             scheduler = Scheduler(writer, root, machines)
         except BaseException:
             writer.close()
@@ -161,7 +161,7 @@ def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRec
     seed = get_option_value(options, "seed")
     if seed is None:
         seed = zlib.crc32(os.urandom(4))
-    made = plan.read(path, plan.list_overrides(options), seed)
+    made = plan.read(path, plan.list_plan_override_arguments(options), seed)
     budget = get_option_value(options, "budget")
     earlier = record.read_recent_nights(Path(get_option_value(options, "store")))
     night = record.NightRecord(
@@ -171,7 +171,7 @@ def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRec
         versions=store.collect_versions(),
         entries=order.order_entries(made.entries, earlier),
     )
-    return night, nightly.create_records(made, seed)
+    return night, nightly.create_hunt_records(made, seed)
 
 
 def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWriter:
@@ -179,7 +179,7 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
 
-    given = plan.list_overrides(options)
+    given = plan.list_plan_override_arguments(options)
     if options.plan is not None or given:
         raise plan.PlanError(
             f"--resume: the night has a plan already, so leave out {options.plan or given[0]}"
@@ -228,8 +228,8 @@ def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
         fields = {row.field: row.to_field(parsed) for row, parsed in given if row.field is not None}
         # The entry's options can repeat, and so override, its other fields.
         for workload in {entry.workload, fields["workload"]}:
-            trust.check_run(file, msgspec.convert(fields, BaseSpec), workload, fields["world"])
-        trust.check_nemesis(file, f"{entry.nemesis},{fields['nemesis']}")
+            trust.check_run_is_allowed(file, msgspec.convert(fields, BaseSpec), workload, fields["world"])
+        trust.check_nemeses_are_allowed(file, f"{entry.nemesis},{fields['nemesis']}")
 
 
 def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> str:
@@ -240,28 +240,30 @@ def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> s
     from splitbrain.harness import trust
 
     store = [] if root == Path("store") else [f"--store={root}"]
-    flag = trust.compute_trust_flag(check)
+    flag = trust.list_trust_flag_if_required(check)
     return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
 
 
-def _check_night_trust(writer: RecordWriter) -> None:
+def _require_trust_to_resume_night(writer: RecordWriter) -> None:
     from splitbrain.harness.hunt import nightly
 
     check_trust(writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)])
 
 
 def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:
-    return format_resume_hint("night", root, lambda: _check_night_trust(writer))
+    return format_resume_hint("night", root, lambda: _require_trust_to_resume_night(writer))
 
 
 def _run_night_and_print_outcomes(
     scheduler: Scheduler, writer: RecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
-    from splitbrain.harness.run.checking import pick_most_severe
+    from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.store import EXIT_CODES, StoreError
 
     entries = scheduler.record.entries
-    _print_line(f"{len(entries)} runs planned, {scheduler.remaining_seconds() / 60:.0f} min: {writer.folder}")
+    _print_line(
+        f"{len(entries)} runs planned, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}"
+    )
     try:
         of_hunts = run_hunts()
         for entry in scheduler.run_entries():
@@ -279,7 +281,7 @@ def _run_night_and_print_outcomes(
     has_verdict = of_hunts or any(entry.outcomes for entry in entries)
     if not has_verdict or any(entry.state == "interrupted" for entry in entries):
         outcomes.append("unknown")
-    return EXIT_CODES[pick_most_severe(["valid", *outcomes])]
+    return EXIT_CODES[pick_most_severe_outcome(["valid", *outcomes])]
 
 
 def format_entry_outcome(entry: EntryRecord) -> str:
@@ -298,7 +300,14 @@ def format_entry_outcome(entry: EntryRecord) -> str:
 
 
 def _format_entry_name(entry: EntryRecord) -> str:
-    parts = [entry.system, entry.world, entry.workload, entry.nemesis, *entry.shown, f"--seed={entry.seed}"]
+    parts = [
+        entry.system,
+        entry.world,
+        entry.workload,
+        entry.nemesis,
+        *entry.redacted_options,
+        f"--seed={entry.seed}",
+    ]
     return " ".join(parts)
 
 

@@ -110,12 +110,12 @@ def add_simulation_commands(commands: Any) -> None:
         help="the file for the shrunk scenario (default: the input's name with .small.json)",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_OptionTrackingAction)
+    add_options(of_seed.add_argument, "shrink", store=_StoreAndMarkGivenAction)
     add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
-class _OptionTrackingAction(argparse.Action):
+class _StoreAndMarkGivenAction(argparse.Action):
     """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
 
     This distinguishes an option that the user set to its default value from one that the user left out.
@@ -135,11 +135,11 @@ class _OptionTrackingAction(argparse.Action):
 def _run_with_scenario_import_path(command: Command, options: argparse.Namespace) -> int:
     from splitbrain.harness.trust import search_path
 
-    with search_path.allow_imports_near(Path(options.scenario), is_trusted=options.trust):
+    with search_path.allow_imports_near_file(Path(options.scenario), is_trusted=options.trust):
         return command(options)
 
 
-def _build_plan(options: argparse.Namespace) -> Plan:
+def _build_sweep_plan(options: argparse.Namespace) -> Plan:
     """Build the sweep's plan from the command line. Workloads for which the system promises nothing are left
     out.
 
@@ -152,7 +152,7 @@ def _build_plan(options: argparse.Namespace) -> Plan:
     from splitbrain.harness.simulation.sweep import Plan
 
     validate.validate_options(options)
-    if (unused := validate.explain_unused_interval(options)) is not None:
+    if (unused := validate.explain_ineffective_fault_timing_option(options)) is not None:
         raise WrongOption(unused)
     plan = Plan.from_options(options, workloads.named(get_option_value(options, "workload")))
     refusals = {
@@ -198,7 +198,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
     from rich.live import Live
 
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.run.checking import pick_most_severe
+    from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
     from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals, parse_seeds, sweep
     from splitbrain.harness.store import EXIT_CODES
@@ -206,7 +206,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
     from splitbrain.nemesis import NemesisError
 
     try:
-        seeds, plan = parse_seeds(options.seeds), _build_plan(options)
+        seeds, plan = parse_seeds(options.seeds), _build_sweep_plan(options)
     except (ValueError, WrongOption, UnknownName, NemesisError) as error:
         return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
     if options.on is not None and options.jobs is not None:
@@ -256,7 +256,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
         _print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
-    return EXIT_CODES[pick_most_severe(tally.outcomes)]
+    return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)]
 
 
 # --- splitbrain replay --------------------------------------------------------------------------------------
@@ -323,19 +323,19 @@ def _run_shrink(options: argparse.Namespace) -> int:
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
 
-    def format_command_on_shrunk_scenario(name: str) -> str:
+    def format_follow_up_command(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
         flag = ["--trust"] if options.trust else suggest_trust_flag(out, small or scenario)
         return shlex.join([*search_path.build_pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
     def report_run_limit(runs: int) -> None:
-        command = make_printable(format_command_on_shrunk_scenario("shrink"))
+        command = make_printable(format_follow_up_command("shrink"))
         sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {command}")
 
     path, record, interrupted = Path(options.scenario), None, False
     try:
         if options.scenario.isdecimal():
-            plan = _build_plan(options)
+            plan = _build_sweep_plan(options)
             if len(plan.workloads) != 1:
                 return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
@@ -381,11 +381,11 @@ def _run_shrink(options: argparse.Namespace) -> int:
         kept = f"the scenario could not be written: {error}"
     if small.world == "sim":
         timeline = formatting.format_timeline(small, None if interrupted else simulate(small))
-        _print_lines(f"{timeline}\n\n{formatting.format_pytest(small)}")
+        _print_lines(f"{timeline}\n\n{formatting.format_as_pytest_test(small)}")
     else:
         _print_lines(formatting.format_timeline(small))
     _print_line(kept)
-    _print_line(f"for its report: {format_command_on_shrunk_scenario('replay')}")
+    _print_line(f"for its report: {format_follow_up_command('replay')}")
     if interrupted:
         _print_line("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED

@@ -188,11 +188,11 @@ def _summarize_run(row: SurveyRow, directory: Path, results: Results) -> SurveyR
         version=read_test(directory).versions.get(row.system, "").partition(" ")[0],
         outcome=results.outcome,
         matches=row.known.matches(results),
-        findings=list(_list_findings(results)),
+        findings=list(_list_problem_and_verdict_summaries(results)),
     )
 
 
-def _list_findings(results: Results) -> Iterator[str]:
+def _list_problem_and_verdict_summaries(results: Results) -> Iterator[str]:
     yield from (problem.message for problem in results.problems)
     for verdict in results.verdicts:
         if verdict.valid == "valid" and verdict.checker in ("stats", "performance", "availability"):

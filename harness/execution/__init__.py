@@ -18,15 +18,15 @@ from splitbrain.harness.assembly import (
     complete_record,
     write_sources,
 )
-from splitbrain.harness.execution.inspection import hold_for_inspection
+from splitbrain.harness.execution.inspection import keep_cluster_running_for_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
-from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, lock_unless_compiled
+from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.progress import PhaseRecorder, Progress, show_compilation
+from splitbrain.harness.run.progress import PhaseRecorder, Progress, show_compilation_progress
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.test import Test, get_online_checkers
@@ -87,11 +87,11 @@ def execute(
             problems, phases = _run_with_progress(
                 record, test, world, directory, terminal, stop_on_violation, crowding
             )
-        with show_compilation(record.name, terminal):
+        with show_compilation_progress(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
-                with lock_unless_compiled(record.workload):
-                    results = _check_trial(test, history, problems, crowding)
+                with hold_compilation_lock_if_needed(record.workload):
+                    results = _check_trial_history(test, history, problems, crowding)
                 if results.outcome in store.KEPT:
                     store.write_results(directory, results)
                     return directory, results
@@ -109,7 +109,7 @@ def execute(
     return directory, results
 
 
-def _check_trial(
+def _check_trial_history(
     test: Test, history: History, problems: Sequence[Problem], crowding: CpuLoadMonitor | None
 ) -> Results:
     """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
@@ -146,10 +146,10 @@ def _run_with_progress(
 
     async def pause_at_violation(broken: str, cluster: Cluster) -> None:
         if stop_on_violation:
-            await hold_for_inspection(broken, cluster, progress.print_line, terminal=0)
+            await keep_cluster_running_for_inspection(broken, cluster, progress.print_line, terminal=0)
 
     try:
-        with progress.show():
+        with progress.show_status_line():
             problems = run_synchronously(
                 test,
                 world,
@@ -195,5 +195,5 @@ def _write_scenario(
     from splitbrain.harness.simulation import scenario
 
     shown = scenario.compute_failure_signature(results, test.nemesis.safety_only)
-    recorded = scenario.record_scenario(record, test, history, phases, world, shown)
+    recorded = scenario.build_scenario_from_run(record, test, history, phases, world, shown)
     (directory / "scenario.json").write_bytes(scenario.encode(recorded))

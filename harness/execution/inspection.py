@@ -9,7 +9,7 @@ from collections.abc import Callable
 from splitbrain.harness.worlds import Cluster, ClusterWithShell
 
 
-async def hold_for_inspection(
+async def keep_cluster_running_for_inspection(
     broken: str, cluster: Cluster, say: Callable[[str], None], terminal: int
 ) -> None:
     """Keep the cluster running after a violation until the user presses Enter, so that it can be inspected.

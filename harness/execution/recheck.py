@@ -33,7 +33,7 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
             results = store.read_results(directory)
         except FileNotFoundError:
             results = None
-        record = _upgrade_record(record, results, untrusted)
+        record = _upgrade_legacy_test_record(record, results, untrusted)
     return assembly.build_test_for_recheck(record, untrusted=untrusted)
 
 
@@ -42,7 +42,9 @@ def suggest_trust_flag(directory: Path, record: TestRecord) -> list[str]:
 
     Use it only to suggest a command for a run that the user has just made.
     """
-    return trust.compute_trust_flag(lambda: _should_import_user_code(directory / "test.json", record))
+    return trust.list_trust_flag_if_required(
+        lambda: _should_import_user_code(directory / "test.json", record)
+    )
 
 
 def _should_import_user_code(file: Path, record: TestRecord) -> bool:
@@ -56,16 +58,16 @@ def _should_import_user_code(file: Path, record: TestRecord) -> bool:
     if is_self_contained and record.judging is not None:
         return False
     try:
-        trust.check_code(file, "workload", record.workload)
+        trust.check_component_is_allowed(file, "workload", record.workload)
         try:
-            trust.check_code(file, "system", record.system)
+            trust.check_component_is_allowed(file, "system", record.system)
         except registry.UnknownName:
             # The record can stand in for an adapter that is absent.
             if record.said is None or record.judging is None:
                 raise
         if record.judging is None:
-            trust.check_code(file, "world", record.world)
-            trust.check_nemesis(file, record.nemesis)
+            trust.check_component_is_allowed(file, "world", record.world)
+            trust.check_nemeses_are_allowed(file, record.nemesis)
     except (trust.TrustRequired, registry.UnknownName):
         if is_self_contained:
             return False
@@ -73,7 +75,7 @@ def _should_import_user_code(file: Path, record: TestRecord) -> bool:
     return True
 
 
-def _upgrade_record(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
+def _upgrade_legacy_test_record(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
     """Return a copy of a format 1 test.json record, with the fields that later formats added.
 
     Those are the adapter's properties (`said`) and the verdict settings (`judging`). The values come from

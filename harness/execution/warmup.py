@@ -70,7 +70,7 @@ class CheckerWarmUpProcess:
 
 
 @contextmanager
-def lock_unless_compiled(workload: str) -> Iterator[None]:
+def hold_compilation_lock_if_needed(workload: str) -> Iterator[None]:
     """Hold a lock during the `with` block, unless the workload's Numba functions are already cached.
 
     Without this lock, parallel trials on a new machine would all compile the same functions.

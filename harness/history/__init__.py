@@ -183,7 +183,7 @@ class History:
             self._partner = ops.partner
             return
         order, self._partner = self._pair_events()
-        broken = self._find_rule_violation(order, ops.index)
+        broken = self._find_first_malformed_event(order, ops.index)
         if broken is not None:
             position, why = broken
             raise BrokenHistory(self.source, self.line(position), why)
@@ -319,7 +319,7 @@ class History:
         partner[second[paired]] = first[paired]
         return order, partner
 
-    def _find_rule_violation(
+    def _find_first_malformed_event(
         self, order: NDArray[np.int64], index: NDArray[np.int64] | None
     ) -> tuple[int, str] | None:
         """Return the position and description of the first event that makes the history malformed, or None.
@@ -332,47 +332,49 @@ class History:
             return None
         found: list[tuple[int, str]] = []
 
-        def record_first_violation(breaches: NDArray[np.bool_], where: NDArray[np.int64], why: str) -> None:
+        def record_first_malformed_event(
+            breaches: NDArray[np.bool_], where: NDArray[np.int64], why: str
+        ) -> None:
             if breaches.any():
                 found.append((int(where[breaches].min()), why))
 
         everything = np.arange(count)
         if index is not None:
-            record_first_violation(
+            record_first_malformed_event(
                 index != everything,
                 everything,
                 "the index is not the previous one plus 1: events are missing",
             )
-        record_first_violation(
+        record_first_malformed_event(
             self.time[1:] < self.time[:-1], everything[1:], "the time is before the previous event's"
         )
         others = np.flatnonzero(self.process < 0)
-        record_first_violation(self.type[others] != INFO, others, "the nemesis's events are all info")
+        record_first_malformed_event(self.type[others] != INFO, others, "the nemesis's events are all info")
         strangers = self.process[others] != NEMESIS_CODE
-        record_first_violation(strangers, others, "a process is a number from 0 up, or the nemesis")
+        record_first_malformed_event(strangers, others, "a process is a number from 0 up, or the nemesis")
 
         before, after = order[:-1], order[1:]
         same = self.process[before] == self.process[after]
-        record_first_violation(
+        record_first_malformed_event(
             same & (self.type[before] == INVOKE) & (self.type[after] == INVOKE),
             after,
             "the process begins an operation while its last one is still open",
         )
-        record_first_violation(
+        record_first_malformed_event(
             same & (self.type[before] == INFO),
             after,
             "the process is dead: its last operation ended as info, and it may do nothing more",
         )
         completions = order[(self.type[order] != INVOKE) & (self._partner[order] < 0)]
-        record_first_violation(
+        record_first_malformed_event(
             np.ones(len(completions), np.bool_), completions, "a completion without an operation that is open"
         )
         completed = order[(self.type[order] != INVOKE) & (self._partner[order] >= 0)]
         invoked = self._partner[completed]
-        record_first_violation(
+        record_first_malformed_event(
             self.f[completed] != self.f[invoked], completed, "the completion's f is not its invocation's"
         )
-        record_first_violation(
+        record_first_malformed_event(
             self.key[completed] != self.key[invoked],
             completed,
             "the completion's key is not its invocation's",

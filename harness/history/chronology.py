@@ -9,13 +9,13 @@ import numpy as np
 from splitbrain.harness.history import NEMESIS, edn
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.order import order_by_time
-from splitbrain.harness.history.records import quote_briefly
+from splitbrain.harness.history.records import format_truncated_repr
 from splitbrain.harness.history.table import EventTable
 
 _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
 
 
-def check_indices(table: EventTable, indices: list[Any]) -> None:
+def check_index_fields_match_line_order(table: EventTable, indices: list[Any]) -> None:
     """Raise BrokenHistory if the events' `index` fields contradict the order of the file's lines.
 
     The contradiction is ignored if the events have timestamps, because those then determine the order.
@@ -24,7 +24,7 @@ def check_indices(table: EventTable, indices: list[Any]) -> None:
     if set(map(type, known)) <= {int} and all(map(int.__lt__, known, known[1:])):
         skipped = known[-1] - known[0] + 1 - len(known) if len(known) == len(indices) else 0
         if skipped:
-            table.warn(f"the indices skip {quote_briefly(skipped)} numbers: events may be missing")
+            table.warn(f"the indices skip {format_truncated_repr(skipped)} numbers: events may be missing")
         return
     if None not in table.time and len(set(table.time)) > 1:
         return
@@ -37,20 +37,26 @@ def check_indices(table: EventTable, indices: list[Any]) -> None:
         if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
             index = indices[at] = int(index)
         if not isinstance(index, int | float):
-            raise table.error_at(
-                at, f"the index {quote_briefly(index)} is no number: pass --ignore-field=index"
+            raise table.make_error_at(
+                at, f"the index {format_truncated_repr(index)} is no number: pass --ignore-field=index"
             )
         if index <= last.get(process, -np.inf):
-            raise table.error_at(
-                at, f"index {quote_briefly(index)} follows index {quote_briefly(last[process])}: {_REMEDY}"
+            raise table.make_error_at(
+                at,
+                f"index {format_truncated_repr(index)} "
+                f"follows index {format_truncated_repr(last[process])}: {_REMEDY}",
             )
         if descent is None and index <= previous:
-            descent = at, f"index {quote_briefly(index)} follows index {quote_briefly(previous)}: {_REMEDY}"
+            descent = (
+                at,
+                f"index {format_truncated_repr(index)} "
+                f"follows index {format_truncated_repr(previous)}: {_REMEDY}",
+            )
         last[process] = previous = index
     if descent is not None:
         numbers = [index for index in indices if index is not None and index != -1]
         if len(set(numbers)) == len(numbers):  # they may be the true order, or a range per client
-            raise table.error_at(*descent)
+            raise table.make_error_at(*descent)
         table.warn("each process counts its own indices, so they do not order the events")
 
 
@@ -113,5 +119,5 @@ def _check_line_order_matches_times(table: EventTable, processes: list[int]) -> 
                     "the times and the order of the lines contradict each other here, and the times of one "
                     "process go back: sort the lines, or leave the times out (--ignore-field=time)"
                 )
-                raise table.error_at(at, why)
+                raise table.make_error_at(at, why)
             latest = max(latest, start)

@@ -68,9 +68,9 @@ class Values:
 def build_columns(ops: Sequence[Op]) -> Columns:
     """Convert a list of events to `Columns`, which has one numpy array per field."""
     count = len(ops)
-    fs: AutoNumbering[str] = AutoNumbering()
-    keys: AutoNumbering[int | str | None] = AutoNumbering()
-    nodes: AutoNumbering[str | None] = AutoNumbering()
+    fs: AutoNumberingDict[str] = AutoNumberingDict()
+    keys: AutoNumberingDict[int | str | None] = AutoNumberingDict()
+    nodes: AutoNumberingDict[str | None] = AutoNumberingDict()
 
     def iter_field_values(field: str) -> Iterable[Any]:
         return map(attrgetter(field), ops)
@@ -132,7 +132,7 @@ def _is_int64_or_none(value: Any) -> bool:
     return value is None or (value.__class__ is int and NOTHING < value <= -(NOTHING + 1))
 
 
-def empty_version_column(count: int) -> NDArray[np.int64]:
+def make_empty_version_column(count: int) -> NDArray[np.int64]:
     """Return the `version` column for a history of `count` events without versions: every entry is -1.
 
     The array is read-only, and takes almost no memory.
@@ -140,7 +140,7 @@ def empty_version_column(count: int) -> NDArray[np.int64]:
     return np.broadcast_to(np.int64(-1), count)
 
 
-class AutoNumbering(dict[_Value, int]):
+class AutoNumberingDict(dict[_Value, int]):
     """A dict that numbers its keys in order of first lookup. Looking up a new key adds it."""
 
     def __missing__(self, value: _Value) -> int:
@@ -149,4 +149,4 @@ class AutoNumbering(dict[_Value, int]):
 
 
 # Earlier names.
-Codes = AutoNumbering
+Codes = AutoNumberingDict

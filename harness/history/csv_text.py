@@ -14,7 +14,7 @@ import msgspec
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text, python_text
-from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
+from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
 from splitbrain.harness.history.roles import is_header
 
 SEPARATORS = ",;\t|"
@@ -75,7 +75,7 @@ def _parse_column_names(path: Path, line: int, header: list[str]) -> list[str]:
     names = [cell.strip(" '#") or f"column {number}" for number, cell in enumerate(header, 1)]
     if len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
-        raise BrokenHistory(path, line, f"two columns are named {quote_briefly(twice)}: rename one")
+        raise BrokenHistory(path, line, f"two columns are named {format_truncated_repr(twice)}: rename one")
     return names
 
 
@@ -126,11 +126,11 @@ def _parse_collection(text: str, place: str) -> Any:
         except (msgspec.MsgspecError, RecursionError):
             pass
     try:
-        forms = [form for _, form in edn_text.load_elements(python_text.to_edn(text), place)]
+        forms = [form for _, form in edn_text.parse_elements_with_limits(python_text.to_edn(text), place)]
     except edn.EdnError as error:
         if error.at_end and text[0] != '"':
             raise ValueError(
-                f"{quote_briefly(text)} is never closed: quote a value that contains the separator"
+                f"{format_truncated_repr(text)} is never closed: quote a value that contains the separator"
             ) from None
         return text
     return forms[0] if len(forms) == 1 else text

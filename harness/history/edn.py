@@ -261,7 +261,7 @@ def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
     keys, values = items[::2], items[1::2]
     if bracket != "{":
         namespace = bracket[2:].rstrip("{, \t\r\n")
-        keys = [_qualify_key(key, namespace) for key in keys]
+        keys = [_add_namespace_to_key(key, namespace) for key in keys]
     try:
         found = dict(zip(keys, values, strict=True))
         if len(found) == len(keys):
@@ -279,7 +279,7 @@ def _refuse_duplicates(texts: list[str], what: str) -> None:
         raise ValueError(f"{what} {twice[:40]} twice")
 
 
-def _qualify_key(key: Any, namespace: str) -> Any:
+def _add_namespace_to_key(key: Any, namespace: str) -> Any:
     """Add the namespace of a map such as `#:ns{...}` to one of its keys: `:a` becomes `:ns/a`.
 
     A key that has a namespace keeps it, and `:_/a` becomes `:a`.

@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn
-from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
+from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
 from splitbrain.harness.history.roles import find_record_array
 
 _TYPE = re.compile(r"[ \t]:(invoke|ok|fail|info)(?!\S)", re.IGNORECASE)
@@ -21,7 +21,7 @@ _DAMAGED = re.compile(r"(?:^\s*|jepsen\.util:?(?: -)? )[^\s\[({]+(?:\t:?\w+\t|(?
 _COMMENT = re.compile(r"\s*(?:#|//|;|\Z)")
 
 
-def load_elements(
+def parse_elements_with_limits(
     text: str, place: str, enclosed: bool = False, map_lines: dict[int, int] | None = None
 ) -> Iterator[tuple[int, Any]]:
     """Parse EDN text like `edn.loads`, with the harness's limits on nesting and on the length of numbers.
@@ -45,7 +45,7 @@ def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Record
     records = Records(path, [], [])
     place = f"{path}:{{line}}"
     try:
-        for line, element in load_elements(text, place, enclosed):
+        for line, element in parse_elements_with_limits(text, place, enclosed):
             records.lines.append(line)
             records.maps.append(element)
     except edn.EdnError as error:
@@ -57,18 +57,18 @@ def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Record
         )
     if len(records.maps) == 1 and find_record_array(path, records.maps[0], options, []) is not None:
         map_lines: dict[int, int] = {}
-        line, document = next(load_elements(text, place, enclosed, map_lines))
+        line, document = next(parse_elements_with_limits(text, place, enclosed, map_lines))
         records.maps = find_record_array(path, document, options, records.notes) or []
         records.lines = [map_lines.get(id(one), line) for one in records.maps]
     return records
 
 
-def is_log(text: str) -> bool:
+def is_jepsen_log(text: str) -> bool:
     """Return whether any line looks like an operation in a Jepsen log, such as "3 :ok :read 7"."""
     return any(map(_split_log_line, text.split("\n")))
 
 
-def parse_log(path: Path, text: str) -> Records:
+def parse_jepsen_log(path: Path, text: str) -> Records:
     """Parse the operations in a Jepsen log. Other lines are skipped, with a warning that counts them.
 
     Raises BrokenHistory, LimitExceeded.
@@ -83,7 +83,7 @@ def parse_log(path: Path, text: str) -> Records:
         parts = _split_log_line(line)
         if parts is None:
             if _DAMAGED.search(line, 0, 500):
-                raise BrokenHistory(path, number, f"not an operation: {quote_briefly(line)}")
+                raise BrokenHistory(path, number, f"not an operation: {format_truncated_repr(line)}")
             skipped.append(number)
             continue
         process, type_, rest = parts
@@ -95,13 +95,15 @@ def parse_log(path: Path, text: str) -> Records:
                 raise ValueError("text follows the value")
         except ValueError as wrong:
             why = wrong.why if isinstance(wrong, edn.EdnError) else wrong
-            raise BrokenHistory(path, number, f"not an operation ({why}): {quote_briefly(line)}") from None
+            raise BrokenHistory(
+                path, number, f"not an operation ({why}): {format_truncated_repr(line)}"
+            ) from None
         records.lines.append(number)
         records.maps.append({"process": process, "type": type_, "f": f, "value": value, "error": error})
     if skipped:
         records.notes.append(
             f"{path}:{skipped[0]}: {len(skipped)} lines are not operations and are skipped; the first is "
-            f"{quote_briefly(lines[skipped[0] - 1].strip())}"
+            f"{format_truncated_repr(lines[skipped[0] - 1].strip())}"
         )
     return records
 
@@ -142,7 +144,7 @@ def _parse_function_and_value(text: str, place: str) -> tuple[Any, Any, str | No
 
     Raises ValueError if the text is malformed, and LimitExceeded.
     """
-    forms = (form for _, form in load_elements(text, place))
+    forms = (form for _, form in parse_elements_with_limits(text, place))
     missing = object()
     f, value = next(forms, missing), next(forms, missing)
     if value is missing:

@@ -30,16 +30,16 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
-from splitbrain.harness.history.chronology import check_indices, sort_events_by_time
+from splitbrain.harness.history.chronology import check_index_fields_match_line_order, sort_events_by_time
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
-from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, quote_briefly
+from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, format_truncated_repr
 from splitbrain.harness.history.roles import (
     EVENT,
     Fields,
-    describe_ok_with_error,
+    format_warning_for_ok_records_with_errors,
     is_record,
-    normalize_word,
+    normalize_keyword,
     suggest_type_option,
 )
 from splitbrain.harness.history.table import (
@@ -70,17 +70,19 @@ def build_history(records: Records, options: ReadOptions) -> History:
     _check_records_are_maps(records, options)
     if not records.maps:
         return History([], source=records.path, warnings=records.notes)
-    operations.pair_events(records)
+    operations.merge_porcupine_calls_and_returns(records)
     operations.flatten_nested_fields(records, options)
     fields = Fields(records, options)
     table = (
-        operations.build_table(fields) if operations.has_operation_records(fields) else _build_table(fields)
+        operations.build_event_table(fields)
+        if operations.has_operation_records(fields)
+        else _build_table(fields)
     )
     records.maps = records.maps if fields.unused else []  # frees most of the memory
     sort_events_by_time(table)
-    _number_processes(table)
+    _assign_process_numbers(table)
     _add_missing_invocations(table)
-    invocation = _match_invocations(table)
+    invocation = _match_completions_to_invocations(table)
     _fill_in_functions_and_keys(table, invocation, options)
     clients = [process != NEMESIS for process in table.process]
     events = compress(zip(table.type, table.f, table.value, strict=True), clients)
@@ -88,7 +90,7 @@ def build_history(records: Records, options: ReadOptions) -> History:
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
-    _reclassify_false_results(table, invocation)
+    _reclassify_ok_events_returning_false(table, invocation)
     _renumber_crashed_processes(table)
     return History(
         _build_ops(table),
@@ -107,8 +109,12 @@ def _check_records_are_maps(records: Records, options: ReadOptions) -> None:
     maps = records.maps
     if not set(map(type, maps)) <= {dict}:
         at = next(at for at, one in enumerate(maps) if type(one) is not dict)
-        what = "a map with repeated keys" if isinstance(maps[at], edn.MapAsPairs) else quote_briefly(maps[at])
-        raise records.error_at(at, f"an event is a map of fields, not {what}")
+        what = (
+            "a map with repeated keys"
+            if isinstance(maps[at], edn.MapAsPairs)
+            else format_truncated_repr(maps[at])
+        )
+        raise records.make_error_at(at, f"an event is a map of fields, not {what}")
     for edge, neighbour in ((0, 1), (-1, -2)):
         if len(maps) > 2 and not records.untyped and is_record(maps[neighbour], options):
             shared = maps[edge].keys() & maps[neighbour].keys()
@@ -122,7 +128,7 @@ def _build_table(fields: Fields) -> EventTable:
     records = fields.records
     type_ = _read_event_types(fields)
     fields.assign_roles(EVENT)
-    f = normalize_function_names(fields.read_column("f"), fields.options, records.error_at)
+    f = normalize_function_names(fields.read_column("f"), fields.options, records.make_error_at)
     warnings: list[str] = []
     is_text = records.untyped and is_kv_workload(set(f), fields.options)
     table = EventTable(
@@ -154,14 +160,14 @@ def _build_table(fields: Fields) -> EventTable:
     if any(table.error):
         for at, stated in enumerate(fields.read_column("type")):
             if (
-                table.error[at] and normalize_word(stated) == "return"
+                table.error[at] and normalize_keyword(stated) == "return"
             ):  # it does not say that the call succeeded
                 table.type[at] = "info"
         doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
         if doubtful:
-            warnings.append(describe_ok_with_error(records, doubtful))
+            warnings.append(format_warning_for_ok_records_with_errors(records, doubtful))
     if fields.has_role("index"):
-        check_indices(table, read_parsed_column(fields, "index"))
+        check_index_fields_match_line_order(table, read_parsed_column(fields, "index"))
     return table
 
 
@@ -183,16 +189,16 @@ def _read_event_types(fields: Fields) -> list[str]:
     wrong = column[at]
     if wrong in (None, ""):
         present = format_field_list(fields.records.maps[at]) or "an empty map"
-        raise fields.records.error_at(
+        raise fields.records.make_error_at(
             at,
             f"not an event: it has no type (invoke, ok, fail or info), only {present}; "
             "pass --field=type=NAME, or --field=start=NAME and --field=end=NAME",
         )
     wrong = wrong.removeprefix(":") if isinstance(wrong, str) else wrong
     meant = "".join(f": {near}?" for near in get_close_matches(str(wrong)[:40].lower(), TYPE_CODES, 1))
-    raise fields.records.error_at(
+    raise fields.records.make_error_at(
         at,
-        f"not an event: its type is {quote_briefly(wrong)}{meant} (invoke, "
+        f"not an event: its type is {format_truncated_repr(wrong)}{meant} (invoke, "
         f"ok, fail or info); {suggest_type_option(wrong)}",
     )
 
@@ -200,7 +206,7 @@ def _read_event_types(fields: Fields) -> list[str]:
 # --- Processes -----------------------------------------------------------------------------------------
 
 
-def _number_processes(table: EventTable) -> None:
+def _assign_process_numbers(table: EventTable) -> None:
     """Give every named client process a number.
 
     A named process whose events are all `info` is taken to be the nemesis.
@@ -208,7 +214,7 @@ def _number_processes(table: EventTable) -> None:
     process = table.process
     if set(map(type, process)) != {int} or min(process) < 0:
         if not set(map(type, process)) <= {int, str, type(None)}:
-            process = [_to_identifier(one) for one in process]
+            process = [_normalize_key_or_process_id(one) for one in process]
         names = {one: _normalize_process(one) for one in set(process)}
         process = table.process = list(map(names.__getitem__, process))
         numbers = [one for one in names.values() if isinstance(one, int)]
@@ -231,7 +237,9 @@ def _number_processes(table: EventTable) -> None:
             )
     largest = max((one for one in set(table.process) if one != NEMESIS), default=0)
     if largest > _INT64.max - len(table):
-        raise table.error_at(table.process.index(largest), "the process number does not fit into 64 bits")
+        raise table.make_error_at(
+            table.process.index(largest), "the process number does not fit into 64 bits"
+        )
 
 
 def _quote_name(name: str) -> str:
@@ -263,7 +271,9 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
         if process is not None:
             continue
         if not alone:
-            raise table.error_at(at, "an event without a process, where others have one: it cannot be paired")
+            raise table.make_error_at(
+                at, "an event without a process, where others have one: it cannot be paired"
+            )
         candidates = open_.setdefault(
             (table.f[at], _build_pairing_key(table.f[at], table.key[at], table.value[at])), []
         )
@@ -275,7 +285,7 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
             table.process[at] = candidates.pop()
         else:
             why = f"an event without a process, and {len(candidates) or 'no'} operations that it may end"
-            raise table.error_at(
+            raise table.make_error_at(
                 at, f"{why}; pass --field=process=NAME if another field identifies the client"
             )
 
@@ -322,7 +332,7 @@ def _add_missing_invocations(table: EventTable) -> None:
     )
 
 
-def _match_invocations(table: EventTable) -> list[int]:
+def _match_completions_to_invocations(table: EventTable) -> list[int]:
     """Return the position of each completion's invocation, and -1 for other events."""
     found = [-1] * len(table)
     open_: dict[Any, int] = {}
@@ -446,7 +456,7 @@ def _split_key_value_pairs(table: EventTable, invocation: list[int]) -> None:
         elif begun >= 0 and (table.type[at] != "ok" or _is_result_without_key(table, at, begun)):
             table.key[at] = table.key[begun]
         elif begun >= 0 or (value is not None and at not in failed):
-            raise table.error_at(at, f"not a [key value] tuple: {edn.dumps(value)}"[:120])
+            raise table.make_error_at(at, f"not a [key value] tuple: {edn.dumps(value)}"[:120])
 
 
 def _is_result_without_key(table: EventTable, completion: int, invocation: int) -> bool:
@@ -457,7 +467,7 @@ def _is_result_without_key(table: EventTable, completion: int, invocation: int) 
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
-def _reclassify_false_results(table: EventTable, invocation: list[int]) -> None:
+def _reclassify_ok_events_returning_false(table: EventTable, invocation: list[int]) -> None:
     """Change `ok` events that returned the boolean `false` to `fail` or `info`, in place.
 
     A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
@@ -501,7 +511,7 @@ def normalize_transaction(value: Any) -> Any:
     return micros
 
 
-def _to_identifier(value: Any) -> Any:
+def _normalize_key_or_process_id(value: Any) -> Any:
     """Convert a key or a process id to an integer, a string or None.
 
     1.0 becomes 1, because spreadsheets write integers that way.
@@ -515,7 +525,11 @@ def _build_ops(table: EventTable) -> list[Op]:
     def has_only_types(column: list[Any], *types: type) -> bool:
         return set(map(type, column)) <= {*types, type(None)}
 
-    key = table.key if has_only_types(table.key, int, str) else list(map(_to_identifier, table.key))
+    key = (
+        table.key
+        if has_only_types(table.key, int, str)
+        else list(map(_normalize_key_or_process_id, table.key))
+    )
     value = (
         table.value
         if has_only_types(table.value, int, str)
@@ -529,14 +543,16 @@ def _build_ops(table: EventTable) -> list[Op]:
     node = list(map(names.__getitem__, node))
     version = table.version
     if version.count(None) < len(version):
-        version = [_normalize_process(_to_identifier(one)) if one != -1 else None for one in version]
+        version = [
+            _normalize_process(_normalize_key_or_process_id(one)) if one != -1 else None for one in version
+        ]
         for at, one in enumerate(version):
             if one is not None and not (isinstance(one, int) and one <= _INT64.max):
                 why = (
-                    f"the version {quote_briefly(one)} is no integer from 0 to 2^63: "
+                    f"the version {format_truncated_repr(one)} is no integer from 0 to 2^63: "
                     "pass --ignore-field=version"
                 )
-                raise table.error_at(at, why)
+                raise table.make_error_at(at, why)
     columns = (table.time, table.type, table.process, table.f, key, value, error, node, version)
     return list(map(Op, range(len(table)), *columns))
 

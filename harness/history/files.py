@@ -67,7 +67,7 @@ def find_runs(directory: Path) -> list[Path]:
     return sorted(found)
 
 
-class _TestJsonFields(msgspec.Struct):
+class _MinimalTestRecord(msgspec.Struct):
     """The fields by which a `test.json` is recognised as one that splitbrain wrote."""
 
     world: str
@@ -78,7 +78,7 @@ def is_stored_run(file: Path) -> bool:
     """Return whether the file is a `history.jsonl` with a splitbrain `test.json` in the same directory."""
     try:
         if file.name == NAMES[0]:
-            msgspec.json.decode(file.with_name("test.json").read_bytes(), type=_TestJsonFields)
+            msgspec.json.decode(file.with_name("test.json").read_bytes(), type=_MinimalTestRecord)
             return True
     except (OSError, ValueError, RecursionError, msgspec.MsgspecError):
         pass
@@ -166,7 +166,7 @@ def _check_line_lengths(path: Path) -> None:
             start = position + last + 1
 
 
-class _UnpackedStream(io.RawIOBase):
+class _DecompressedStream(io.RawIOBase):
     """A stream of a file's decompressed content, without a leading UTF-8 byte-order mark."""
 
     def __init__(self, path: Path) -> None:
@@ -194,7 +194,7 @@ def open_unpacked(path: str | Path) -> io.BufferedReader:
     """
     path = Path(path)
     if not is_uncompressed_file(path):
-        return io.BufferedReader(_UnpackedStream(path))
+        return io.BufferedReader(_DecompressedStream(path))
     _check_line_lengths(path)
     file = path.open("rb")
     if file.read(len(codecs.BOM_UTF8)) != codecs.BOM_UTF8:
@@ -224,7 +224,7 @@ def is_uncompressed_file(path: Path) -> bool:
         return file.read(2) != _GZIP
 
 
-def read_unpacked(path: Path) -> bytes:
+def read_decompressed(path: Path) -> bytes:
     """Return a file's content, decompressed if the file is gzipped.
 
     Raises BrokenHistory, LimitExceeded, OSError.

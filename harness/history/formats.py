@@ -38,7 +38,7 @@ from splitbrain.harness.history import (
 )
 from splitbrain.harness.history.files import open_unpacked
 from splitbrain.harness.history.json_array import write_json
-from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
+from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
 from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.writers import WRITERS, write_edn
 
@@ -106,7 +106,7 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
     is_run = files.is_stored_run(path)
     if is_run and not options.changes_content and (history := native.read_run(path, keep)) is not None:
         return history
-    data = files.read_unpacked(path)
+    data = files.read_decompressed(path)
     if not is_run and not options.changes_content:
         history = native.read_file(path, data, options)
         if history is not None:
@@ -152,7 +152,7 @@ def detect(data: bytes, options: ReadOptions) -> Format:
             position = tag.end()
         if _STARTS_DATA.match(data, position):
             # Jepsen's log starts with a description of the test in EDN.
-            if preamble and edn_text.is_log(data[:_LOG_SAMPLE_BYTES].decode(errors="replace")):
+            if preamble and edn_text.is_jepsen_log(data[:_LOG_SAMPLE_BYTES].decode(errors="replace")):
                 return Format("log")
             return Format("edn" if _STARTS_EDN.match(data, position) else "json", position, preamble)
         end = data.find(b"\n", position) % (len(data) + 1)
@@ -187,7 +187,7 @@ def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
     if format_.name == "empty":
         return Records(path, [], [], [f"{path}: the file is empty"])
     if format_.preamble:
-        count, first = len(format_.preamble), quote_briefly(format_.preamble[0])
+        count, first = len(format_.preamble), format_truncated_repr(format_.preamble[0])
         notes.append(f"{path}: {count} lines before the history are skipped; the first is {first}")
     if format_.start:
         data = b"\n" * data.count(b"\n", 0, format_.start) + data[format_.start :]
@@ -199,16 +199,18 @@ def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
         text = files.decode_text(path, data)
         records = edn_text.parse(path, text, data.lstrip(b"\n")[:1] in b"[(", options)
     else:
-        records = _parse_log(path, data, notes)
+        records = _parse_jepsen_log(path, data, notes)
     records.notes += notes
     return records
 
 
-def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
+def _parse_jepsen_log(path: Path, data: bytes, notes: list[str]) -> Records:
     text = files.decode_text(path, data, notes)
-    if edn_text.is_log(text):
-        return edn_text.parse_log(path, text)
-    raise BrokenHistory(path, 1, f"none of the known formats ({_KNOWN}): {quote_briefly(text[:200].strip())}")
+    if edn_text.is_jepsen_log(text):
+        return edn_text.parse_jepsen_log(path, text)
+    raise BrokenHistory(
+        path, 1, f"none of the known formats ({_KNOWN}): {format_truncated_repr(text[:200].strip())}"
+    )
 
 
 def _copy_written_values_to_invocations(history: History) -> History:

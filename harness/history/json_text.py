@@ -29,7 +29,7 @@ _decoder = msgspec.json.Decoder()
 
 
 @dataclass(frozen=True, slots=True)
-class _JsonPunctuation:
+class _JsonStructureIndex:
     """The punctuation of a JSON text: its brackets, colons and line feeds outside of strings.
 
     It is used to find the line number of each object, which the JSON decoder does not report.
@@ -52,10 +52,10 @@ class _JsonPunctuation:
 def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
     """Raise LimitExceeded if JSON text is nested too deeply or has too long a number."""
     if len(data) > limits.NUMBER.default or data.count(b"[") + data.count(b"{") > limits.NESTING.default:
-        _scan_punctuation(path, data, first_line)
+        _build_structure_index(path, data, first_line)
 
 
-def _scan_punctuation(path: Path, data: bytes, first_line: int = 1) -> _JsonPunctuation:
+def _build_structure_index(path: Path, data: bytes, first_line: int = 1) -> _JsonStructureIndex:
     """Find the brackets, colons and line feeds that give a JSON text its structure.
 
     Raises LimitExceeded if the text is nested too deeply or has too long a number.
@@ -87,7 +87,7 @@ def _scan_punctuation(path: Path, data: bytes, first_line: int = 1) -> _JsonPunc
         depth, line = int(depths[-1]), line + structure.count(b"\n")
         all_marks.append(marks)
         all_depths.append(depths.clip(-1).astype(np.int8))
-    return _JsonPunctuation(np.concatenate(all_marks), np.concatenate(all_depths))
+    return _JsonStructureIndex(np.concatenate(all_marks), np.concatenate(all_depths))
 
 
 def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
@@ -113,7 +113,9 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
     if set(map(type, values)) <= {dict}:
         repeated = members != np.fromiter(map(len, values), np.int64, len(values))
         if repeated.any():
-            raise records.error_at(int(repeated.argmax()), "an object has the same field twice: remove one")
+            raise records.make_error_at(
+                int(repeated.argmax()), "an object has the same field twice: remove one"
+            )
     else:  # an error follows, which names the line of the object before the stray value
         objects = np.cumsum([isinstance(one, dict) for one in values])
         records.lines = np.append(1, lines)[np.minimum(objects, len(lines))].tolist()
@@ -121,7 +123,7 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
 
 
 def _check_wrapper_for_duplicate_fields(
-    path: Path, outline: _JsonPunctuation, document: Any, depth: int
+    path: Path, outline: _JsonStructureIndex, document: Any, depth: int
 ) -> None:
     """Raise BrokenHistory if a JSON object that wraps the array of records has the same field twice.
 
@@ -139,12 +141,12 @@ def _check_wrapper_for_duplicate_fields(
             level = [member for one in (*map(dict.values, objects), *arrays) for member in one]
 
 
-def _decode_documents(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[Any]]:
+def _decode_documents(path: Path, data: bytes) -> tuple[_JsonStructureIndex, list[Any]]:
     """Decode a sequence of top-level JSON values. Return the text's punctuation and the values.
 
     Raises BrokenHistory, LimitExceeded.
     """
-    outline = _scan_punctuation(path, data)
+    outline = _build_structure_index(path, data)
     try:
         return outline, _decoder.decode_lines(data)
     except RecursionError:  # an unpaired quote hid the brackets from the outline
@@ -164,7 +166,7 @@ def _decode_documents(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[A
         raise BrokenHistory(path, line, f"not JSON: {why}") from error
 
 
-def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonPunctuation, list[Any]]:
+def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonStructureIndex, list[Any]]:
     """Decode JSON like `_decode_documents`, but tolerate comments, extra commas and a truncated last line.
 
     A truncated line is dropped, and a warning is appended to `notes`.

@@ -75,11 +75,11 @@ def scan(data: bytes) -> tuple[ScannedLines, tuple[list[Any], list[Any], list[An
     # Allocate for the worst case: the operating system commits only the pages that are touched.
     tables = np.zeros((3, (1 << max(4, (2 * count).bit_length())) + 1, 4), np.int64)
     _scan_lines(np.frombuffer(data, np.uint8), scanned, *tables)
-    fs, keys, nodes = (_decode_names(data, table) for table in tables)
+    fs, keys, nodes = (_decode_interned_names(data, table) for table in tables)
     return scanned, (fs, keys, nodes)
 
 
-def _decode_names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
+def _decode_interned_names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
     """Return the names that `_intern_name` stored in the hash table `table`, as a list indexed by code."""
     count = int(table[-1, _CODE])
     used = table[table[:count, _PLACE]]
@@ -155,7 +155,7 @@ def _scan_lines(
                 if end >= 0:
                     f[line] = _intern_name(data, value, end, fs)
             elif data[value] == _N:
-                end = _find_word_end(data, value, _LITERALS[0], 4)
+                end = _match_literal(data, value, _LITERALS[0], 4)
             elif field == _KEY:
                 end = (
                     _find_string_end(data, value) if data[value] == _QUOTE else _find_integer_end(data, value)
@@ -194,9 +194,9 @@ def _parse_numeric_field(data: Bytes, at: int, field: int) -> tuple[int, int]:
     Return the number's end offset (-1 if it is malformed) and its value.
     """
     if field == _PROCESS and data[at] == _QUOTE:
-        return _find_word_end(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
+        return _match_literal(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
     if field == _VERSION and data[at] == _N:
-        return _find_word_end(data, at, _LITERALS[0], 4), -1
+        return _match_literal(data, at, _LITERALS[0], 4), -1
     end = _find_integer_end(data, at)
     if end < 0:
         return -1, 0
@@ -212,7 +212,7 @@ def _parse_numeric_field(data: Bytes, at: int, field: int) -> tuple[int, int]:
 def _parse_event_type(data: Bytes, at: int) -> tuple[int, int]:
     """Parse an event's type. Return its end offset (-1 if it is malformed) and its code."""
     for code in range(len(_TYPES)):
-        end = _find_word_end(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
+        end = _match_literal(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
         if end >= 0:
             return end, code
     return -1, 0
@@ -243,7 +243,7 @@ def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
 @njit(cache=True, nogil=True)
 def _find_integer_or_null_end(data: Bytes, at: int) -> int:
     """Return the end offset of the integer or null at `at`, or -1."""
-    return _find_word_end(data, at, _LITERALS[0], 4) if data[at] == _N else _find_integer_end(data, at)
+    return _match_literal(data, at, _LITERALS[0], 4) if data[at] == _N else _find_integer_end(data, at)
 
 
 # Every line ends with a newline, which belongs to no token, so the functions below never read past the data.
@@ -266,7 +266,7 @@ def _skip_byte(data: Bytes, at: int, byte: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _find_word_end(data: Bytes, at: int, word: Bytes, length: int) -> int:
+def _match_literal(data: Bytes, at: int, word: Bytes, length: int) -> int:
     """Return the end offset of `word` if it occurs at `at`, or -1."""
     for i in range(length):
         if data[at + i] != word[i]:
@@ -279,7 +279,7 @@ def _look_up_field_code(data: Bytes, start: int, end: int) -> int:
     """Return the code of the field whose name is `data[start:end]`, or _UNKNOWN."""
     for field in range(len(_NAMES)):
         length = _NAME_LENGTHS[field]
-        if end - start == length and _find_word_end(data, start, _NAME_BYTES[field], length) >= 0:
+        if end - start == length and _match_literal(data, start, _NAME_BYTES[field], length) >= 0:
             return field
     return _UNKNOWN
 
@@ -378,7 +378,7 @@ def _find_value_end(data: Bytes, at: int) -> int:
             literal = at
             at = -1
             for i in range(len(_LITERALS)):
-                at = max(at, _find_word_end(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
+                at = max(at, _match_literal(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
         if at < 0:
             return -1
         # A value has ended.

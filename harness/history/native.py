@@ -33,7 +33,7 @@ LARGE_BYTES = 4 << 20
 _SAMPLE = 200
 
 
-class _ForeignFormat(Exception):
+class _NotNativeFormatError(Exception):
     """Raised if a file is not in splitbrain's own format, so the slower reader for all formats must read
     it."""
 
@@ -45,9 +45,9 @@ def read_run(path: Path, keep: bool) -> History | None:
     general reader, which interprets such results.
     """
     history = History.read(
-        path, keep=keep, load=files.read_unpacked, inspect=partial(json_text.check_limits, path)
+        path, keep=keep, load=files.read_decompressed, inspect=partial(json_text.check_limits, path)
     )
-    return None if _has_ok_with_false_result(history) else history
+    return None if _has_ok_event_returning_false(history) else history
 
 
 def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
@@ -62,9 +62,9 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         try:
             names = [name for name, _ in json.loads(lines, object_pairs_hook=list)]
         except (ValueError, TypeError, RecursionError):  # also if it is given all lines
-            raise _ForeignFormat from None
+            raise _NotNativeFormatError from None
         if len(names) != len(set(names).intersection(Op.__struct_fields__)):
-            raise _ForeignFormat
+            raise _NotNativeFormatError
 
     if len(data) < LARGE_BYTES or not files.is_uncompressed_file(path):
         return None
@@ -76,7 +76,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         history = History(
             stored.parse(path, data, warnings, check_limits_and_field_names), source=path, warnings=warnings
         )
-    except (_ForeignFormat, NotAnEvent, BrokenHistory):
+    except (_NotNativeFormatError, NotAnEvent, BrokenHistory):
         return None
     return history if _is_already_normalized(history, options) else None
 
@@ -87,7 +87,7 @@ def _is_already_normalized(history: History, options: ReadOptions) -> bool:
     if (
         history.time[0] < 0
         or find_function_synonyms(functions, options)
-        or _has_ok_with_false_result(history)
+        or _has_ok_event_returning_false(history)
     ):
         return False
     if any(normalize_function_name(f, options) != f for f in history.fs):
@@ -103,7 +103,7 @@ def _is_already_normalized(history: History, options: ReadOptions) -> bool:
     return all(normalize_transaction(value) == value for value in sample)
 
 
-def _has_ok_with_false_result(history: History) -> bool:
+def _has_ok_event_returning_false(history: History) -> bool:
     """Return whether a write, cas or lock operation is `ok` but returned `false`, so it may have had no
     effect."""
     operations = history.operations

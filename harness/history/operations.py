@@ -18,13 +18,13 @@ from itertools import pairwise
 from typing import Any
 
 from splitbrain.harness.history import NEMESIS, edn
-from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
+from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
 from splitbrain.harness.history.roles import (
     OPERATION,
     Fields,
-    describe_ok_with_error,
+    format_warning_for_ok_records_with_errors,
+    normalize_keyword,
     normalize_name,
-    normalize_word,
     suggest_type_option,
 )
 from splitbrain.harness.history.table import (
@@ -48,7 +48,7 @@ _CODES = {
 """The numbers of the functions in Porcupine's key-value and etcd models, by the models' fields."""
 
 
-def pair_events(records: Records) -> None:
+def merge_porcupine_calls_and_returns(records: Records) -> None:
     """Merge each pair of Porcupine call and return events into one operation record, in place.
 
     These events have no timestamps, so their positions in the file serve as times. Records in other formats
@@ -64,16 +64,18 @@ def pair_events(records: Records) -> None:
     for at, record in enumerate(records.maps):
         rest = {name: field for name, field in record.items() if name not in (kind, id_, value)}
         identifier = edn.dumps(record.get(id_))
-        if record.get(kind) == 0 or normalize_word(record.get(kind)) == "call":
+        if record.get(kind) == 0 or normalize_keyword(record.get(kind)) == "call":
             if identifier in open_:
-                raise records.error_at(at, f"a second call with the Id {identifier[:40]}")
+                raise records.make_error_at(at, f"a second call with the Id {identifier[:40]}")
             open_[identifier] = rest | {"Input": record.get(value), "Call": at + 1, "Return": None}
             operations.append(open_[identifier])
             lines.append(records.lines[at])
-        elif record.get(kind) != 1 and normalize_word(record.get(kind)) != "return":
-            raise records.error_at(at, f"its Kind is {quote_briefly(record.get(kind))}, not call or return")
+        elif record.get(kind) != 1 and normalize_keyword(record.get(kind)) != "return":
+            raise records.make_error_at(
+                at, f"its Kind is {format_truncated_repr(record.get(kind))}, not call or return"
+            )
         elif identifier not in open_:
-            raise records.error_at(at, f"a return with the Id {identifier[:40]}, which no open call has")
+            raise records.make_error_at(at, f"a return with the Id {identifier[:40]}, which no open call has")
         else:
             call = open_.pop(identifier)
             call.update(rest | call | {"Output": record.get(value), "Return": at + 1})
@@ -159,7 +161,7 @@ def has_operation_records(fields: Fields) -> bool:
     return all(fields.parse_event_type(one) != "invoke" for one in types)
 
 
-def build_table(fields: Fields) -> EventTable:
+def build_event_table(fields: Fields) -> EventTable:
     """Convert records of whole operations to a table with an invocation and a completion for each.
 
     The events are not yet sorted by time. Raises BrokenHistory, LimitExceeded.
@@ -168,10 +170,10 @@ def build_table(fields: Fields) -> EventTable:
     records, count = fields.records, len(fields.records.maps)
     warnings: list[str] = []
     start, end = _extract_start_and_end_times(fields, warnings)
-    f = normalize_function_names(fields.read_column("f"), fields.options, records.error_at)
-    f = _name_numeric_functions(fields, f, warnings)
+    f = normalize_function_names(fields.read_column("f"), fields.options, records.make_error_at)
+    f = _translate_function_codes_to_names(fields, f, warnings)
     error = [
-        None if normalize_word(one) in _NO_ERROR[1:] or not one else one
+        None if normalize_keyword(one) in _NO_ERROR[1:] or not one else one
         for one in read_parsed_column(fields, "error")
     ]
     outcome = _determine_outcomes(fields, f, end, error, warnings)
@@ -210,13 +212,13 @@ def _extract_start_and_end_times(fields: Fields, warnings: list[str]) -> tuple[l
     starts, ends = both[: len(starts)], both[len(starts) :]
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
         if start is None:
-            raise fields.records.error_at(at, "the operation has no start time")
+            raise fields.records.make_error_at(at, "the operation has no start time")
         if end is not None and end < start:
-            raise fields.records.error_at(at, "the operation ends before it starts")
+            raise fields.records.make_error_at(at, "the operation ends before it starts")
     return starts, ends
 
 
-def _name_numeric_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
+def _translate_function_codes_to_names(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
     """Replace numeric function codes by names, such as 0 by "get", as Porcupine's example models define them.
 
     Raises BrokenHistory if the records have numeric codes but fit none of those models.
@@ -224,13 +226,13 @@ def _name_numeric_functions(fields: Fields, f: list[Any], warnings: list[str]) -
     numbers = {one for one in set(f) if one is not None and (one.isdecimal() or one in ("true", "false"))}
     if not numbers:
         return f
-    present = {name for role in ("key", "value", "new") for name in fields.names_with_role(role)}
+    present = {name for role in ("key", "value", "new") for name in fields.list_names_with_role(role)}
     codes = next((codes for names, codes in _CODES.items() if present == set(names)), {})
     has_argument = {one for one, value in zip(f, fields.read_column("value"), strict=True) if value}
     if fields.options.functions or not numbers <= codes.keys() or "0" in has_argument:
         at = next(at for at, one in enumerate(f) if one in numbers)
         why = f"the function is {f[at][:40]}: name each code, as in --function=read=0 --function=write=1"
-        raise fields.records.error_at(at, why)
+        raise fields.records.make_error_at(at, why)
     meanings = ", ".join(f"{code} is {name}" for code, name in codes.items())
     warnings.append(f"{fields.records.path}: functions are numbered as in Porcupine's tests: {meanings}")
     return [codes.get(one, one) for one in f]
@@ -247,16 +249,16 @@ def _determine_outcomes(
     """
     ok, unknown = read_parsed_column(fields, "ok"), read_parsed_column(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
-    if not any(name.startswith("output.") for name in fields.names_with_role("ok")):
+    if not any(name.startswith("output.") for name in fields.list_names_with_role("ok")):
         reports_ok = set(f)
     outcomes = []
     inferred = 0
     for at, type_ in enumerate(fields.read_column("type")):
         stated = fields.parse_event_type(type_)
         if stated is None and type_ not in (None, ""):
-            why = f"its outcome is {quote_briefly(type_)}, not ok, fail (no effect) or info (unknown)"
+            why = f"its outcome is {format_truncated_repr(type_)}, not ok, fail (no effect) or info (unknown)"
             why += f": {suggest_type_option(type_)}"
-            raise fields.records.error_at(at, why)
+            raise fields.records.make_error_at(at, why)
         is_refused = ok[at] is not None and not ok[at]
         if stated in ("fail", "info"):
             outcomes.append(stated)
@@ -272,7 +274,7 @@ def _determine_outcomes(
             outcomes.append("ok")
     doubtful = [at for at, outcome in enumerate(outcomes) if error[at] and outcome == "ok"]
     if doubtful:
-        warnings.append(describe_ok_with_error(fields.records, doubtful))
+        warnings.append(format_warning_for_ok_records_with_errors(fields.records, doubtful))
     if inferred:
         warnings.append(
             f"{fields.records.path}: {inferred} operations have no end or report no success: their outcome "
@@ -290,7 +292,7 @@ def _extract_arguments_and_results(fields: Fields, f: list[Any]) -> tuple[list[A
     )
     found = read_parsed_column(fields, "found")
     # A single field holds both the argument of a write and the result of a read.
-    is_shared = not any(name.startswith(("input", "arg")) for name in fields.names_with_role("value"))
+    is_shared = not any(name.startswith(("input", "arg")) for name in fields.list_names_with_role("value"))
     for at, function in enumerate(f):
         if function == "cas" and fields.has_role("old"):
             arguments[at] = [olds[at], news[at] if fields.has_role("new") else arguments[at]]
@@ -315,14 +317,14 @@ def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings
     processes.
     """
     process: list[Any] = [
-        NEMESIS if normalize_word(one) == NEMESIS else one for one in read_parsed_column(fields, "process")
+        NEMESIS if normalize_keyword(one) == NEMESIS else one for one in read_parsed_column(fields, "process")
     ]
     clients: dict[str, list[int]] = {}
     for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):
         if process[at] != NEMESIS:
             clients.setdefault(str(process[at]), []).append(at)
     overlap = any(start[after] < end[before] for rows in clients.values() for before, after in pairwise(rows))
-    is_default = clients.keys() <= {"0"} and fields.names_with_role("process") == ["clientid"]
+    is_default = clients.keys() <= {"0"} and fields.list_names_with_role("process") == ["clientid"]
     if not overlap and not is_default and None not in process:
         return process
     count = 0

@@ -8,7 +8,7 @@ import re
 import warnings
 from functools import partial
 
-from splitbrain.harness.history.records import quote_briefly
+from splitbrain.harness.history.records import format_truncated_repr
 
 STARTS = ("set()", "frozenset(", "np.")
 """How Python's values start, besides with a bracket or a quote."""
@@ -43,7 +43,9 @@ def to_edn(text: str) -> str:
     outline = re.sub(_STRING, "0", text)
     if _NEEDS_PARSER.search(outline) and not _EDN_ONLY.search(outline):
         if len(text) > _PARSED_LENGTH_MAX and "," in outline:
-            raise ValueError(f"{quote_briefly(text)} is too long for a value of Python: write it as JSON")
+            raise ValueError(
+                f"{format_truncated_repr(text)} is too long for a value of Python: write it as JSON"
+            )
         try:
             if len(text) <= _PARSED_LENGTH_MAX:
                 _parse_expression(outline)  # Python would join the adjacent strings of EDN
@@ -83,7 +85,7 @@ def _format_node_as_edn(node: ast.expr | None) -> str:
             return _format_node_as_edn(argument)
         case ast.Call(ast.Name() | ast.Attribute()):
             raise ValueError(
-                f"{quote_briefly(ast.unparse(node))} is an object of Python: write the value as JSON"
+                f"{format_truncated_repr(ast.unparse(node))} is an object of Python: write the value as JSON"
             )
     raise _NotAPythonLiteral
 

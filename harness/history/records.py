@@ -50,12 +50,12 @@ class Records:
     untyped: bool = False
     """All values are the text of CSV cells."""
 
-    def error_at(self, at: int, why: str) -> BrokenHistory:
+    def make_error_at(self, at: int, why: str) -> BrokenHistory:
         """Return a `BrokenHistory` error that points to the line of record number `at`."""
         return BrokenHistory(self.path, self.lines[at], why)
 
 
-def quote_briefly(value: Any) -> str:
+def format_truncated_repr(value: Any) -> str:
     """Return the value's `repr` for an error message, cut to 60 characters."""
     text = repr(value[:200] if isinstance(value, str | list) else value)
     return text if len(text) <= 60 else text[:57] + "..."

@@ -82,7 +82,7 @@ def normalize_name(name: Any) -> str:
     return re.sub(r"[^\w.]|_", "", str(name).lower())
 
 
-def normalize_word(value: Any) -> str | None:
+def normalize_keyword(value: Any) -> str | None:
     """Return a string in lower case and without a leading colon: ":OK" becomes "ok". Other types give
     None."""
     return value.strip().removeprefix(":").lower() if isinstance(value, str) else None
@@ -126,7 +126,7 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
                 yield dotted, member
 
     if not isinstance(document, dict) or any(
-        normalize_word(one) in TYPES for one in _find_values_by_name(document, "type")
+        normalize_keyword(one) in TYPES for one in _find_values_by_name(document, "type")
     ):
         return None
     wanted = set(map(normalize_name, options.fields.get("events", ())))
@@ -180,7 +180,7 @@ def describe_ignored_fields(path: Path, names: Iterable[Any]) -> list[str]:
     ]
 
 
-def describe_ok_with_error(records: Records, rows: Sequence[int]) -> str:
+def format_warning_for_ok_records_with_errors(records: Records, rows: Sequence[int]) -> str:
     """Return the warning about records that have both the type `ok` and an error."""
     return (
         f"{records.path}:{records.lines[rows[0]]}: {len(rows)} operations are ok but have an error; they "
@@ -202,7 +202,7 @@ class Fields:
     def __init__(self, records: Records, options: ReadOptions) -> None:
         self.records = records
         self.options = options
-        self.types = TYPES | {normalize_word(theirs) or "": ours for theirs, ours in options.types.items()}
+        self.types = TYPES | {normalize_keyword(theirs) or "": ours for theirs, ours in options.types.items()}
         """`TYPES`, with the words of `--type`."""
         self._sources: dict[str, list[Any]] = {}
         self._customary: dict[str, str] = {}
@@ -216,7 +216,7 @@ class Fields:
                 self._assign_role(role, [one for one in names if self._normal[one] == normalize_name(name)])
                 if normalize_name(name) not in self._normal.values():
                     why = f"--field={role}={name}: there is no such field, only {format_field_list(names)}"
-                    raise records.error_at(0, why)
+                    raise records.make_error_at(0, why)
         self._find_type_field()
 
     def _assign_role(self, role: str, names: Sequence[Any]) -> None:
@@ -259,7 +259,7 @@ class Fields:
                 self._record_field_aliases("type")
                 return
         if self.options.types:
-            raise self.records.error_at(
+            raise self.records.make_error_at(
                 0, "--type: no field is known to hold the type: pass --field=type=NAME"
             )
 
@@ -269,7 +269,9 @@ class Fields:
 
         The option `--type` can add further words, numbers and booleans.
         """
-        return self.types.get(str(value).lower() if isinstance(value, int) else normalize_word(value) or "")
+        return self.types.get(
+            str(value).lower() if isinstance(value, int) else normalize_keyword(value) or ""
+        )
 
     def assign_roles(self, roles: Mapping[str, str]) -> None:
         """Give a role to each remaining field whose name matches one of the patterns in `roles`.
@@ -298,7 +300,7 @@ class Fields:
     def has_role(self, role: str) -> bool:
         return role in self._sources
 
-    def names_with_role(self, role: str) -> list[str]:
+    def list_names_with_role(self, role: str) -> list[str]:
         """Return the normalized names of the file's fields that have this role."""
         return [self._normal[name] for name in self._sources.get(role, ())]
 
@@ -307,7 +309,7 @@ class Fields:
 
         Return None if the name states no unit.
         """
-        for name in self.names_with_role(role)[:1]:
+        for name in self.list_names_with_role(role)[:1]:
             match = re.fullmatch((EVENT | OPERATION)[role], name)
             if match and match["unit"]:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
@@ -340,7 +342,7 @@ class Fields:
                         f"disagree about the {role}: choose one "
                         f"with --field={role}={format_field_list([name])}, or use --ignore-field"
                     )
-                    raise self.records.error_at(at, why)
+                    raise self.records.make_error_at(at, why)
         return column
 
     def _is_empty_value(self, value: Any) -> bool:
@@ -361,7 +363,7 @@ class Fields:
             taken
         )
         if self.unused:
-            present = self._find_first_record_per_field(source, set(self.unused))
+            present = self._find_first_record_with_each_field(source, set(self.unused))
             self.unused = [name for name in self.unused if name in present]
         if not self.unused:
             return warnings
@@ -382,7 +384,7 @@ class Fields:
         for name in self.find_unassigned_fields(_SIMILAR_NAMES["outcome"]):
             for f, rows in succeeded.items():
                 for at in rows if f in valued and f not in ("read", "get") else ():
-                    if maps[at].get(name) is False or normalize_word(maps[at].get(name)) == "false":
+                    if maps[at].get(name) is False or normalize_keyword(maps[at].get(name)) == "false":
                         raise self.build_ambiguous_field_error(
                             at, name, "ok" if self.has_role("start") else "value"
                         )
@@ -405,17 +407,21 @@ class Fields:
             return
         unused = set(self.unused) - set(self.find_unassigned_fields(IGNORABLE_FIELDS))
         # A field that also accompanies values, such as a region, is no value itself.
-        general = self._find_first_record_per_field((at for rows in valued.values() for at in rows), unused)
+        general = self._find_first_record_with_each_field(
+            (at for rows in valued.values() for at in rows), unused
+        )
         value_like = set(self.find_unassigned_fields(_SIMILAR_NAMES["value"]))
         for f, rows in valueless.items():
             role = "result" if self.has_role("start") and f not in ("write", "put", "cas") else "value"
             is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
-            found = self._find_first_record_per_field(rows, unused)
+            found = self._find_first_record_with_each_field(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
                     raise self.build_ambiguous_field_error(found[name], name, role)
 
-    def _find_first_record_per_field(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
+    def _find_first_record_with_each_field(
+        self, rows: Iterable[int], names: Collection[Any]
+    ) -> dict[Any, int]:
         """Return, for each field in `names`, the first record among `rows` in which that field is
         not empty.
         """
@@ -432,7 +438,7 @@ class Fields:
         """Return an error that asks the user whether the unrecognised field `name` has the given role."""
         shown = format_field_list([name])
         meaning = "outcome" if role in ("ok", "type") else role
-        return self.records.error_at(
+        return self.records.make_error_at(
             at,
             f"the unknown field {shown!r} may hold the {meaning}: pass --field={role}={shown} if it does, or "
             f"--ignore-field={shown}",

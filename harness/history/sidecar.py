@@ -27,7 +27,7 @@ from splitbrain.harness.history.columns import (
     Columns,
     Values,
     build_value_columns,
-    empty_version_column,
+    make_empty_version_column,
 )
 from splitbrain.harness.history.stored import Events, Rows, describe_truncated_line
 
@@ -159,7 +159,7 @@ def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
         node=arrays["node"].astype(np.int32),
         version=_widen_integers(arrays["version"])
         if (arrays["version"] >= 0).any()
-        else empty_version_column(len(start) - 1),
+        else make_empty_version_column(len(start) - 1),
         fs=head.fs,
         keys=head.keys,
         nodes=head.nodes,

@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history.columns import (
-    AutoNumbering,
+    AutoNumberingDict,
     Columns,
     Values,
     build_columns,
@@ -171,7 +171,7 @@ def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Eve
     odd = np.flatnonzero(~scanned.plain).tolist()
     if len(odd) > 1000 + len(scanned.plain) // 20:
         return None
-    fs, keys, nodes = (AutoNumbering({name: code for code, name in enumerate(of)}) for of in names)
+    fs, keys, nodes = (AutoNumberingDict({name: code for code, name in enumerate(of)}) for of in names)
     values = Values(scanned.kind, scanned.first, scanned.second)
     for at in odd:
         line = body[scanned.start[at] : scanned.start[at + 1] - 1]

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory, csv_text, times
-from splitbrain.harness.history.records import ReadOptions, quote_briefly
-from splitbrain.harness.history.roles import Fields, normalize_word
+from splitbrain.harness.history.records import ReadOptions, format_truncated_repr
+from splitbrain.harness.history.roles import Fields, normalize_keyword
 
 _KV = frozenset({"get", "put", "append"})
 _BUILT_IN_FUNCTIONS = _KV | {
@@ -66,7 +66,7 @@ class EventTable:
         for name in _COLUMNS:
             setattr(self, name, list(map(getattr(self, name).__getitem__, positions)))
 
-    def error_at(self, at: int, why: str) -> BrokenHistory:
+    def make_error_at(self, at: int, why: str) -> BrokenHistory:
         return BrokenHistory(self.path, self.line[at], why)
 
     def warn(self, text: str) -> None:
@@ -83,7 +83,8 @@ def read_parsed_column(fields: Fields, role: str) -> list[Any]:
         return column
     if role in ("error", "node"):
         return [
-            None if normalize_word(cell) in ("", "null", "nil", "none") else cell.strip() for cell in column
+            None if normalize_keyword(cell) in ("", "null", "nil", "none") else cell.strip()
+            for cell in column
         ]
     known: dict[str, Any] = {}
     for at, cell in enumerate(column):
@@ -91,7 +92,7 @@ def read_parsed_column(fields: Fields, role: str) -> list[Any]:
             try:
                 known[cell] = csv_text.parse_cell(cell, f"{records.path}:{records.lines[at]}")
             except ValueError as error:
-                raise records.error_at(at, str(error)) from None
+                raise records.make_error_at(at, str(error)) from None
         column[at] = known[cell]
     return column
 
@@ -124,7 +125,7 @@ def parse_timestamps(
     converted, assumed = times.to_nanoseconds(
         column,
         fields.detect_time_unit_ns(role),
-        lambda at, why: records.error_at(at % len(records.lines), why),
+        lambda at, why: records.make_error_at(at % len(records.lines), why),
     )
     if assumed is not None:
         warnings.append(f"{records.path}: times have fractions, so they are read as {assumed}")
@@ -139,7 +140,7 @@ def normalize_function_names(
         column = [str(f).lower() if isinstance(f, int) else f for f in column]
         for at, f in enumerate(column):
             if not isinstance(f, str | None):
-                raise broken(at, f"not an event: its function is {quote_briefly(f)}, not a name")
+                raise broken(at, f"not an event: its function is {format_truncated_repr(f)}, not a name")
     names = {f: normalize_function_name(f, options) for f in set(column)}
     return list(map(names.__getitem__, column))
 
@@ -153,7 +154,7 @@ def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:
     name = (f or "").strip().removeprefix(":")
     folded = name.lower()
     for theirs, ours in options.functions.items():
-        if normalize_word(theirs) == folded:
+        if normalize_keyword(theirs) == folded:
             return ours
     if name in options.model_functions:
         return name

@@ -22,7 +22,7 @@ from operator import itemgetter
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.history.records import quote_briefly
+from splitbrain.harness.history.records import format_truncated_repr
 
 _INT64_MAX = 2**63 - 1
 _HALF_DAY_NS = 12 * 3600 * 10**9
@@ -78,7 +78,7 @@ def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHisto
     Return a description of the timestamps' format, such as "a number" or "a date with a zone". For an invalid
     timestamp or a mix of formats, raise the error that `broken(position, reason)` builds.
     """
-    _check_decimal_points(times, broken)
+    _reject_ambiguous_decimal_points(times, broken)
     commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
     has_decimal_comma = not all(map(_THOUSANDS.fullmatch, commas))
     first = None
@@ -94,18 +94,21 @@ def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHisto
             kind, times[at] = _parse_timestamp(time)
         except (ValueError, OverflowError):
             why = "use a number without separators, or a date such as 2026-01-31T12:00:00.5Z"
-            raise broken(at, f"the time {quote_briefly(time)} is ambiguous or no time: {why}") from None
+            raise broken(
+                at, f"the time {format_truncated_repr(time)} is ambiguous or no time: {why}"
+            ) from None
         first = first or kind
         if kind != first:
             raise broken(
-                at, f"the time {quote_briefly(time)} is {kind}, but the first is {first}: use one kind"
+                at,
+                f"the time {format_truncated_repr(time)} is {kind}, but the first is {first}: use one kind",
             )
     if first and first.startswith("a time of day"):
-        _refuse_midnight_crossing(times, broken)
+        _reject_times_crossing_midnight(times, broken)
     return first or "a number"
 
 
-def _refuse_midnight_crossing(
+def _reject_times_crossing_midnight(
     times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]
 ) -> None:
     """Raise BrokenHistory if times of day seem to cross midnight, because sorting would put the next day
@@ -125,7 +128,9 @@ def _refuse_midnight_crossing(
             raise broken(at, f"the times of day skip over 12 hours, as they do around midnight: {why}")
 
 
-def _check_decimal_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:
+def _reject_ambiguous_decimal_points(
+    times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]
+) -> None:
     """Raise BrokenHistory if the order of the times depends on whether "." is a thousands separator.
 
     For example, "1.500" may be before or after "900".
@@ -144,7 +149,7 @@ def _check_decimal_points(times: Sequence[Any], broken: Callable[[int, str], Bro
             return  # with grouped thousands, no time would have another form
     if smallest is not None and smallest[0] <= largest_whole:
         why = "write times without thousands separators, or all with the same number of decimals"
-        time = quote_briefly(times[smallest[1]])
+        time = format_truncated_repr(times[smallest[1]])
         raise broken(smallest[1], f"the time {time} is ambiguous beside {largest_whole}: {why}")
 
 

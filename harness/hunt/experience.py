@@ -40,7 +40,7 @@ class TrialStatistics:
                 for event in run.trial.events:
                     self.trials_by_event[event].append(entry)
 
-    def compute_weight_factor(self, choice: str) -> float:
+    def compute_novelty_weight(self, choice: str) -> float:
         """Return the factor, between WEIGHT_MIN and 1, by which to scale the weight of a workload or fault
         type.
 
@@ -49,7 +49,7 @@ class TrialStatistics:
         """
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
 
-    def draw_favouring_underused(self, weights: Mapping[str, float], random: Random) -> str:
+    def draw_underused_choice(self, weights: Mapping[str, float], random: Random) -> str:
         """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials
         underused.
 

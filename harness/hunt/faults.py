@@ -35,7 +35,7 @@ _COMPANION_CHANCE = 1 / 2
 
 
 @dataclass(frozen=True, slots=True)
-class Faults:
+class TrialFaults:
     """The faults of one trial. Times are in units of `System.fault_seconds`."""
 
     names: Sequence[str]
@@ -53,20 +53,20 @@ class Faults:
 
 def draw_faults(
     space: TrialSpace, given: Options, nodes: int | None, experience: TrialStatistics, random: Random
-) -> Faults:
+) -> TrialFaults:
     """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
     has_peers = (nodes or get_option_value(given, "nodes")) != 1
     draw = _FaultSampler(space, nodes, has_peers, experience, random)
     nemesis, moment = get_option_value(given, "nemesis"), get_option_value(given, "moment")
     if nemesis is not None:
-        return replace(draw.draw_durations(nemesis.split(",")), moment=moment or "")
-    faults = draw.draw_mixture() if moment is not None else None
+        return replace(draw.draw_timing_for_faults(nemesis.split(",")), moment=moment or "")
+    faults = draw.draw_independent_faults() if moment is not None else None
     needs_faults = any(get_option_value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
-    styles: dict[Callable[[], Faults | None], int] = {
-        draw.draw_mixture: 10,
-        draw.draw_sequence: 8,
+    styles: dict[Callable[[], TrialFaults | None], int] = {
+        draw.draw_independent_faults: 10,
+        draw.draw_back_to_back_faults: 8,
         draw.draw_fault_after_operator_action: 7,
-        draw.draw_outage: 2,
+        draw.draw_whole_cluster_kills: 2,
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
         draw.draw_power_cut_on_slow_disk: 2 if has_peers else 16,
         draw.draw_fault_after_log_event: 2,
@@ -103,42 +103,42 @@ class _FaultSampler:
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
         self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
 
-    def draw_no_faults(self) -> Faults:
-        return self.draw_durations([])
+    def draw_no_faults(self) -> TrialFaults:
+        return self.draw_timing_for_faults([])
 
-    def draw_mixture(self) -> Faults:
+    def draw_independent_faults(self) -> TrialFaults:
         """Draw up to four fault types and perhaps some maintenance. They run independently, and may
         overlap."""
         kinds = self._draw_fault_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
-        names = [*map(self._add_random_target, kinds), *self._draw_maintenance()]
-        return self.draw_durations(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
+        names = [*map(self._add_random_target, kinds), *self._draw_maintenance_operations()]
+        return self.draw_timing_for_faults(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
 
-    def draw_sequence(self) -> Faults | None:
+    def draw_back_to_back_faults(self) -> TrialFaults | None:
         """Draw faults that follow each other closely (`nemesis.sequences`)."""
         if not self._isolating:
             return None
         [kind] = self._draw_fault_kinds(self._isolating, 1)
         sequence = self._random.choice([name for name in SEQUENCES if self._has_peers or name != SUCCESSIVE])
-        names = [f"{kind}:{sequence}", *self._draw_maintenance()]
+        names = [f"{kind}:{sequence}", *self._draw_maintenance_operations()]
         if self._random.random() < _COMPANION_CHANCE:
             # A second kind that takes nodes out would seldom leave a majority.
             others = [other for other in self._kinds if other not in self._isolating]
             names += map(self._add_random_target, self._draw_fault_kinds(others, 1))
-        return self.draw_durations(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
+        return self.draw_timing_for_faults(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
 
-    def draw_outage(self) -> Faults | None:
+    def draw_whole_cluster_kills(self) -> TrialFaults | None:
         """Draw brief kills of all nodes at once."""
         kinds = self._draw_fault_kinds([kind for kind in self._isolating if get_fault_kind(kind).kills], 1)
-        return self.draw_durations([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
+        return self.draw_timing_for_faults([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
 
-    def draw_power_cut_on_slow_disk(self) -> Faults | None:
+    def draw_power_cut_on_slow_disk(self) -> TrialFaults | None:
         """Draw brief power cuts beside slow disks, which widen the window between a write and its fsync."""
         if not {POWER.name, DISK.name} <= set(self._kinds):
             return None
         target = self._random.choice([":all", ":all", ":leader"]) if self._has_peers else ""
-        return self.draw_durations([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
+        return self.draw_timing_for_faults([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
 
-    def draw_fault_after_operator_action(self) -> Faults | None:
+    def draw_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership
         change."""
         actions = [
@@ -147,7 +147,7 @@ class _FaultSampler:
         ]
         if not actions or not self._isolating:
             return None
-        action = self._experience.draw_favouring_underused(dict.fromkeys(actions, 1.0), self._random)
+        action = self._experience.draw_underused_choice(dict.fromkeys(actions, 1.0), self._random)
         # A crash interrupts the work for good, and any other fault only delays it.
         killing = [kind for kind in self._isolating if get_fault_kind(kind).kills]
         [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
@@ -158,10 +158,10 @@ class _FaultSampler:
         target = "one" if self._random.random() < 3 / 4 or not get_fault_kind(kind).kills else "all"
         durations = _BRIEF if get_fault_kind(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
         return replace(
-            self.draw_durations([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment
+            self.draw_timing_for_faults([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment
         )
 
-    def draw_fault_after_log_event(self) -> Faults | None:
+    def draw_fault_after_log_event(self) -> TrialFaults | None:
         """Draw a fault that hits the node which has just logged an event, such as the end of a catch-up."""
         seen = [event for event in self._space.events if event in self._experience.trials_by_event]
         if not seen or not self._isolating:
@@ -174,15 +174,17 @@ class _FaultSampler:
         [kind] = self._draw_fault_kinds(self._isolating, 1)
         moment = self._add_random_delay(LOG + self._space.events[event])
         if actions := _list_operator_actions(model):
-            return replace(self.draw_durations([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model)
+            return replace(
+                self.draw_timing_for_faults([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model
+            )
         # A node that comes back may be what logs the event, so the next fault has to be waiting by then.
         duration = (get_option_value(parse_options(model.options), "fault-duration") or 0.0) / (
             self._space.fault_seconds or 1.0
         )
         duration = max(duration, _LONG[1])
-        return Faults([f"{kind}:{ROLLING}"], duration, duration / 20, moment, model)
+        return TrialFaults([f"{kind}:{ROLLING}"], duration, duration / 20, moment, model)
 
-    def draw_faults_at_election(self) -> Faults | None:
+    def draw_faults_at_election(self) -> TrialFaults | None:
         if not self._isolating or not self._has_peers:
             return None
         names = [
@@ -190,34 +192,36 @@ class _FaultSampler:
             for kind in self._draw_fault_kinds(self._isolating, self._random.randint(1, 2))
         ]
         # The run stands still while a fault waits for an election, so these faults are few.
-        return replace(self.draw_durations(names, quiets=_QUIET[4:]), moment=self._add_random_delay(ELECTION))
+        return replace(
+            self.draw_timing_for_faults(names, quiets=_QUIET[4:]), moment=self._add_random_delay(ELECTION)
+        )
 
-    def draw_durations(
+    def draw_timing_for_faults(
         self,
         names: Sequence[str],
         durations: Sequence[float] = _BRIEF * 2 + _LONG,
         quiets: Sequence[float] = _QUIET,
-    ) -> Faults:
-        """Return a `Faults` with the given names, a random fault duration, and a random pause between faults.
+    ) -> TrialFaults:
+        """Return a `TrialFaults` with the given names, and a random fault duration and pause between faults.
 
         The pause grows with the number of fault types that isolate nodes, so that the system still has time
         to serve requests.
         """
         duration, quiet = self._random.choice(durations), self._random.choice(quiets)
         isolating = sum(get_fault_kind(name.partition(":")[0]).isolates for name in names)
-        return Faults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
+        return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
     def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
         left, drawn = list(possible), []
         for _ in range(min(count, len(left))):
             weights = [
-                _get_fault_weight(kind) * self._experience.compute_weight_factor(kind) for kind in left
+                _get_fault_weight(kind) * self._experience.compute_novelty_weight(kind) for kind in left
             ]
             drawn.append(self._random.choices(left, weights)[0])
             left.remove(drawn[-1])
         return drawn
 
-    def _draw_maintenance(self) -> list[str]:
+    def _draw_maintenance_operations(self) -> list[str]:
         if not self._maintenance or self._random.random() >= _MAINTENANCE_CHANCE:
             return []
         count = self._random.randint(1, min(len(self._maintenance), _OPERATIONS_MAX))

@@ -13,7 +13,7 @@ from typing import Any
 from splitbrain.harness import store
 from splitbrain.harness.hunt import session
 from splitbrain.harness.hunt.obstacles import HuntAborted
-from splitbrain.harness.hunt.space import build_placeholder_trials, build_space
+from splitbrain.harness.hunt.space import build_placeholder_trials, build_trial_space
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.plan import Plan, PlanError
 from splitbrain.harness.night.process import Machines
@@ -24,13 +24,13 @@ from splitbrain.harness.store.night import EntryRecord, NightRecord, RecordWrite
 from splitbrain.harness.worlds import SetupError
 
 
-def create_records(plan: Plan, seed: int) -> list[NightRecord]:
+def create_hunt_records(plan: Plan, seed: int) -> list[NightRecord]:
     """Return a new record for each hunt in a night's plan. Raises PlanError if a hunt is invalid."""
     records = []
     for hunt in plan.hunts:
         try:
-            space = build_space(hunt.options, is_local=False)
-            records.append(session.create_record(space, hunt.budget_seconds, seed, hunt.trials_max))
+            space = build_trial_space(hunt.options, is_local=False)
+            records.append(session.create_hunt_record(space, hunt.budget_seconds, seed, hunt.trials_max))
         except (PlanError, WrongOption, UnknownName, SetupError) as error:
             raise PlanError(f"{plan.record.path}: [[hunts]] number {hunt.number}: {error}") from error
     return records
@@ -85,7 +85,7 @@ def _run_hunt(
     if hunt is None:
         raise store.StoreError(f"{writer.folder}: this is not the record of a hunt")
     try:
-        session.run(writer, build_space(hunt.options, is_local=is_local), root, machines, say)
+        session.run_hunt(writer, build_trial_space(hunt.options, is_local=is_local), root, machines, say)
     except (HuntAborted, PlanError, WrongOption, UnknownName, SetupError) as error:
         say(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
@@ -107,4 +107,4 @@ def _run_hunt(
 def format_hunt_options(record: NightRecord) -> str:
     """Return the options of a hunt, without secrets."""
     assert record.hunt is not None
-    return " ".join(record.hunt.shown)
+    return " ".join(record.hunt.redacted_options)

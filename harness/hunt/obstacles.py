@@ -25,7 +25,7 @@ class StartFailureDetector:
         self._suspects_settings = False
         """Whether the trial with all settings did not start. The trial without any may still be running."""
 
-    def check(self, ended: EntryRecord) -> None:
+    def record_trial_or_abort(self, ended: EntryRecord) -> None:
         """Record a finished trial, and raise HuntAborted if start-up failures make the hunt pointless.
 
         The hunt stops if its first trial did not start, if the system does not start with the settings of its
@@ -35,7 +35,7 @@ class StartFailureDetector:
         if why is not None and ended is entries[0]:
             raise HuntAborted(_describe_start_failure(f"{ended.system} does not start", ended))
         if why is not None and ended is entries[1]:
-            self._suspects_settings = bool(_list_settings(ended) - _list_settings(entries[0]))
+            self._suspects_settings = bool(_get_setting_arguments(ended) - _get_setting_arguments(entries[0]))
         if self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
             raise HuntAborted(_describe_start_failure(what, entries[1]))
@@ -50,7 +50,7 @@ def _get_start_failure_reason(entry: EntryRecord) -> str | None:
     return entry.reason if entry.outcome is None else None
 
 
-def _list_settings(entry: EntryRecord) -> set[str]:
+def _get_setting_arguments(entry: EntryRecord) -> set[str]:
     return {word for word in entry.options if word.startswith("--setting=")}
 
 

@@ -23,7 +23,9 @@ _INDEX_SECONDS = 30.0
 """How old the index page may get while no trial has a new symptom."""
 
 
-def create_record(space: TrialSpace, budget_seconds: float, seed: int, trials_max: int | None) -> NightRecord:
+def create_hunt_record(
+    space: TrialSpace, budget_seconds: float, seed: int, trials_max: int | None
+) -> NightRecord:
     """Return the record of a hunt that has not begun. Raises PlanError if no trial can be drawn."""
     trials.draw_trial(space, seed)
     return NightRecord(
@@ -36,7 +38,7 @@ def create_record(space: TrialSpace, budget_seconds: float, seed: int, trials_ma
     )
 
 
-def run(
+def run_hunt(
     writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines, say: Callable[[str], None]
 ) -> None:
     """Run a hunt's trials until its time budget is spent, and pass each line of progress to `say`.
@@ -52,12 +54,12 @@ def run(
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, say)
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
-        budget = result.format_duration(scheduler.remaining_seconds())
+        budget = result.format_duration(scheduler.compute_remaining_seconds())
         say(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
-            if scheduler.remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
-                obstacles.check(entry)
+            if scheduler.compute_remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
+                obstacles.record_trial_or_abort(entry)
             if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.refresh(root, sys.stdout)
                 indexed = time.monotonic()

@@ -62,7 +62,7 @@ class TrialSpace:
         return {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
 
 
-def build_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:
+def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:
     """Build a hunt's search space: the workloads, faults, cluster sizes and settings that its trials may use.
 
     `fixed` has the user's command-line options, which apply to every trial and must name the world.
@@ -77,7 +77,7 @@ def build_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.validate_options(largest)
     names = workloads.named(get_option_value(given, "workload") or "all")
-    promises = _find_promises(
+    promises = _find_promises_by_workload(
         largest, names, is_named=get_option_value(given, "workload") not in (None, "all")
     )
     promised, sentences = [*promises], [*promises.values()]
@@ -85,7 +85,7 @@ def build_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:
     test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
     if is_local and (missing := find_missing_run_dependency(test, world)) is not None:
         raise PlanError(missing)
-    settings, left_out = _select_settings(test, declared, can_ask=is_local and not world.foreign)
+    settings, left_out = _select_settings_to_vary(test, declared, can_ask=is_local and not world.foreign)
     return TrialSpace(
         fixed=fixed,
         workloads=promised,
@@ -170,7 +170,7 @@ def _build_test(options: Options, workload: str) -> Test:
         raise PlanError(str(error)) from error
 
 
-def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
+def _find_promises_by_workload(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
     """Return the system's promise, as text, for each workload in `names` that the hunt can usefully test.
 
     `is_named` says that the user chose the workloads. Raises PlanError if the system has no promise for a
@@ -186,7 +186,7 @@ def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) ->
     return {name: promises[name].sentence for name in useful}
 
 
-def _select_settings(
+def _select_settings_to_vary(
     test: Test, declared: SearchSpace, *, can_ask: bool
 ) -> tuple[dict[str, Sequence[str]], dict[str, str]]:
     """Decide which of the system's declared settings a hunt can vary.

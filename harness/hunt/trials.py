@@ -21,7 +21,7 @@ from typing import Literal
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.faults import Faults, draw_faults
+from splitbrain.harness.hunt.faults import TrialFaults, draw_faults
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
@@ -89,13 +89,13 @@ def draw_trial(
         options = parse_options([*words, *space.fixed])
         entry = plan.build_entry(options, name, seed)
         if entry.state == "planned" and (
-            get_option_value(given, "nemesis") or not _has_no_promise_after_power_cut(options, entry)
+            get_option_value(given, "nemesis") or not _has_unsupported_power_cuts(options, entry)
         ):
             return entry
     raise plan.PlanError(entry.reason)
 
 
-def _has_no_promise_after_power_cut(options: Options, entry: EntryRecord) -> bool:
+def _has_unsupported_power_cuts(options: Options, entry: EntryRecord) -> bool:
     """Return whether the trial has power cuts although the system promises nothing after a power cut.
 
     Such a trial could show neither a safety violation nor a failure to recover.
@@ -114,11 +114,11 @@ def _draw_workload(space: TrialSpace, experience: TrialStatistics, random: Rando
     """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
     weights = {
         name: space.shares[name]
-        * experience.compute_weight_factor(name)
+        * experience.compute_novelty_weight(name)
         / assembly.find_workload(name).time_limit
         for name in space.workloads
     }
-    return experience.draw_favouring_underused(weights, random)
+    return experience.draw_underused_choice(weights, random)
 
 
 def _draw_load_options(
@@ -132,7 +132,7 @@ def _draw_load_options(
 
 
 def _draw_timing_options(
-    space: TrialSpace, given: Options, workload: Workload, faults: Faults, is_high: bool, random: Random
+    space: TrialSpace, given: Options, workload: Workload, faults: TrialFaults, is_high: bool, random: Random
 ) -> Iterator[str]:
     """Yield the command-line options for a trial's nemesis, the timing of its faults, and its time limit."""
     yield f"--nemesis={faults.nemesis}"

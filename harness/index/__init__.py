@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, TextIO
 from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights
 from splitbrain.harness.store import StoreError, formats, paths
-from splitbrain.harness.store.errors import format_without_store_advice
+from splitbrain.harness.store.errors import format_error_without_store_hint
 
 if TYPE_CHECKING:
     from splitbrain.harness.index.nights import StoreSnapshot
@@ -49,7 +49,7 @@ def update(root: Path, *, again: bool = False) -> Path:
     with digests.open_locked(root) as kept:
         seen = nights.read_store(root, kept)
         try:
-            _write_pages(seen, _list_stale_nights(seen, again))
+            _write_pages(seen, _list_nights_with_stale_pages(seen, again))
         except OSError as error:
             raise store.make_unwritable_error(root, error) from error
     return root / nights.PAGE
@@ -68,12 +68,12 @@ def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
     try:
         update(root, again=again)
     except StoreError as error:
-        terminal.write(f"splitbrain: no index: {format_without_store_advice(error)}\n")
+        terminal.write(f"splitbrain: no index: {format_error_without_store_hint(error)}\n")
     except Exception as error:  # no error may hide the run's outcome
         terminal.write(f"splitbrain: no index of {root}: {type(error).__name__}: {error}\n")
 
 
-def _list_stale_nights(seen: StoreSnapshot, again: bool) -> Sequence[str]:
+def _list_nights_with_stale_pages(seen: StoreSnapshot, again: bool) -> Sequence[str]:
     """Return the names of the recent nights whose HTML pages must be rewritten.
 
     A page is stale if it is missing, or if its night has new runs or a changed night.json. The last night is

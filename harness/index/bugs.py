@@ -91,7 +91,7 @@ class Bug:
         return self.last.outcome not in FAILED
 
 
-def track_bugs(nights: Sequence[Night]) -> list[Bug]:
+def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
     """Return the bugs that the runs of `nights` showed, each with its status after the last night.
 
     They are ordered by status (new, ongoing, absent, fixed), and then by how many runs show them.
@@ -113,12 +113,12 @@ def track_bugs(nights: Sequence[Night]) -> list[Bug]:
         tries = np.flatnonzero(could)
         bug = _build_bug(system, symptom, runs, mine, tries, nights[-1])
         failed = any(runs[at].outcome in FAILED for at in mine)
-        if failed or not _is_inconclusive_cause_resolved(bug, runs[mine[-1] + 1 :]):
+        if failed or not _should_drop_inconclusive_reason(bug, runs[mine[-1] + 1 :]):
             found.append(bug)
     return sorted(found, key=_bug_sort_key)
 
 
-def _is_inconclusive_cause_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
+def _should_drop_inconclusive_reason(doubt: Bug, since: Sequence[Digest]) -> bool:
     """Return whether the index should stop listing `doubt`, a reason why earlier runs were inconclusive.
 
     The reason is dropped if no run of the current night had it. A failed set-up is also dropped once the same
@@ -149,7 +149,7 @@ def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
     )
 
 
-def _compute_clean_streak_probability(seen: int, tried: int, quiet: int) -> float:
+def _compute_probability_bug_stays_hidden(seen: int, tried: int, quiet: int) -> float:
     """Return the probability that a bug which is still present stays hidden for `quiet` runs in a row.
 
     The bug's rate is estimated from the past, when it showed in `seen` of `tried` runs. See rule 3 of this
@@ -161,16 +161,16 @@ def _compute_clean_streak_probability(seen: int, tried: int, quiet: int) -> floa
     )
 
 
-def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
+def _count_passes_needed_to_confirm_fix(seen: int, tried: int, quiet: int) -> int | None:
     """Return how many passing runs in a row it took for a bug to count as fixed.
 
     The bug showed in `seen` of `tried` runs, and then stayed away for `quiet` runs. Return None if those
     `quiet` runs are not enough.
     """
-    if _compute_clean_streak_probability(seen, tried, quiet) >= CHANCE:
+    if _compute_probability_bug_stays_hidden(seen, tried, quiet) >= CHANCE:
         return None
     return bisect_left(
-        range(quiet), True, key=lambda less: _compute_clean_streak_probability(seen, tried, less) < CHANCE
+        range(quiet), True, key=lambda less: _compute_probability_bug_stays_hidden(seen, tried, less) < CHANCE
     )
 
 
@@ -185,14 +185,14 @@ def _build_bug(
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False
     for earlier, later in pairwise(shows):
-        if _count_runs_until_fixed(seen, earlier - begun + 1, later - earlier - 1) is None:
+        if _count_passes_needed_to_confirm_fix(seen, earlier - begun + 1, later - earlier - 1) is None:
             seen += 1
         else:
             begun, seen, again = later, 1, True
     last, tried = shows[-1], shows[-1] - begun + 1
     quiet = len(tries) - last - 1
     lately = range(max(0, len(tries) - LATELY), len(tries))
-    enough = _count_runs_until_fixed(seen, tried, quiet)
+    enough = _count_passes_needed_to_confirm_fix(seen, tried, quiet)
     first_run, last_run = runs[tries[begun]], runs[tries[last]]
     status: Status
     if last_run.night == night.name:
@@ -215,7 +215,7 @@ def _build_bug(
         tried=tried,
         silent=runs[tries[last + 1]] if quiet else None,
         quiet=quiet,
-        chance=_compute_clean_streak_probability(seen, tried, quiet),
+        chance=_compute_probability_bug_stays_hidden(seen, tried, quiet),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
         fixed_in="" if enough is None else runs[tries[last + enough]].night,
     )

@@ -61,7 +61,7 @@ class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """The metrics that were measured, by the keys of `FIGURES`."""
 
     @property
-    def stamp(self) -> str:
+    def start_timestamp(self) -> str:
         """The run's start time, as in the name of its directory."""
         return self.run.rpartition("/")[2]
 
@@ -84,7 +84,7 @@ heal until every node serves, and "detection" the longest time until a failure w
 
 def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> Digest:
     """Return a run's summary for runs.jsonl. `run` is its directory in the store, and `night` its night."""
-    if _is_allowed_staleness(test, results):
+    if _is_legacy_verdict_on_allowed_stale_reads(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
     return Digest(
         format=formats.DIGEST,
@@ -95,7 +95,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> D
         world=test.world,
         workload=test.workload,
         nemesis=test.nemesis,
-        options=format_distinguishing_options(_list_non_default_options(test)),
+        options=format_test_defining_options(_list_non_default_options(test)),
         outcome=results.outcome,
         symptoms=tuple(list_failure_signatures(results)),
         said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
@@ -105,7 +105,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> D
     )
 
 
-def _is_allowed_staleness(test: TestRecord, results: Results) -> bool:
+def _is_legacy_verdict_on_allowed_stale_reads(test: TestRecord, results: Results) -> bool:
     """Return whether an old run's stored outcome `invalid` should be read as `allowed`.
 
     The first release did not have the outcome `allowed`. It stored `invalid` for stale reads, even if the
@@ -132,7 +132,7 @@ def describe_tested_version(test: TestRecord) -> str:
     return ", ".join(filter(None, parts))
 
 
-def format_distinguishing_options(options: Iterable[str]) -> str:
+def format_test_defining_options(options: Iterable[str]) -> str:
     """Join the options that change what a run tests, such as `--reads=stale`, into one string.
 
     Options that only set the run's length or speed are left out.

@@ -37,7 +37,7 @@ class MetricSeries:
     """The value in each night, the oldest first; None if it was not measured."""
 
     @property
-    def last(self) -> float | None:
+    def last_value(self) -> float | None:
         return self.values[-1]
 
     @property
@@ -46,17 +46,17 @@ class MetricSeries:
         return [value for value in self.values[:-1] if value is not None][-LOOKED_BACK:]
 
     @property
-    def is_worse(self) -> bool | None:
+    def has_regressed(self) -> bool | None:
         """Whether the metric got much worse in the last night.
 
         It is True if the last value is far worse than those of all recent nights, and False if it is far
         better. It is None if it is neither, or if there are too few values.
         """
-        if self.last is None or len(self.earlier_values) < 2:
+        if self.last_value is None or len(self.earlier_values) < 2:
             return None
         high, low = (
-            self.last > _BEYOND * max(self.earlier_values),
-            self.last * _BEYOND < min(self.earlier_values),
+            self.last_value > _BEYOND * max(self.earlier_values),
+            self.last_value * _BEYOND < min(self.earlier_values),
         )
         return high != (self.figure in _BETTER_HIGH) if high or low else None
 

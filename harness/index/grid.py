@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.index.bugs import FAILED
-from splitbrain.harness.index.digests import Digest, format_distinguishing_options
+from splitbrain.harness.index.digests import Digest, format_test_defining_options
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.run.checking import WEIGHT
@@ -111,7 +111,7 @@ def _index_entries_by_series(planned: NightRecord) -> dict[_Series, EntryRecord]
             entry.world,
             entry.workload,
             entry.nemesis,
-            format_distinguishing_options(entry.shown),
+            format_test_defining_options(entry.redacted_options),
         ): entry
         for entry in planned.entries
     }

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
-from splitbrain.harness.run.checking import pick_most_severe
+from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
 
@@ -86,7 +86,7 @@ class HuntSummary:
         If no trial failed, it is `valid` when most trials passed, and `unknown` otherwise.
         """
         if self.failures:
-            return pick_most_severe(FAILED.intersection(self.outcomes))
+            return pick_most_severe_outcome(FAILED.intersection(self.outcomes))
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property
@@ -104,7 +104,7 @@ class HuntSummary:
         return f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
 
     @property
-    def coverage(self) -> Iterator[tuple[str, str]]:
+    def coverage_sections(self) -> Iterator[tuple[str, str]]:
         """Yield (heading, text) pairs that list what the hunt tested and what it did not."""
         if self.outcomes:
             rate = 60 * self.faults.total() / max(self.seconds, 1.0)
@@ -183,7 +183,7 @@ def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
         )
     if summary.outcomes:
         yield ""
-    yield from (f"{heading}: {text}" for heading, text in summary.coverage)
+    yield from (f"{heading}: {text}" for heading, text in summary.coverage_sections)
 
 
 def format_progress_line(record: NightRecord, number: int, position: int) -> str:
@@ -233,7 +233,7 @@ def _list_fault_triggers(entry: EntryRecord) -> list[str]:
 
 
 def _list_option_values(entry: EntryRecord, option: str) -> list[str]:
-    return [word.partition("=")[2] for word in entry.shown if word.startswith(f"--{option}=")]
+    return [word.partition("=")[2] for word in entry.redacted_options if word.startswith(f"--{option}=")]
 
 
 def _get_first_run_statistics(entry: EntryRecord) -> TrialRecord:

@@ -61,7 +61,10 @@ def _add_test_case(suite: Element, run: Digest, names: Counter[str]) -> None:
 def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
     for entry in view.planned.entries if view.planned is not None else ():
         if entry.state in ("skipped", "planned", "interrupted"):
-            yield ", ".join([entry.workload, entry.nemesis, *entry.shown]), entry.reason or entry.state
+            yield (
+                ", ".join([entry.workload, entry.nemesis, *entry.redacted_options]),
+                entry.reason or entry.state,
+            )
     for one in view.unjudged:
         yield one.run, f"{one.state}{f': {one.why}' if one.why else ''}"
 

@@ -60,7 +60,7 @@ class UncheckedRun:
     test: TestRecord | None
 
     @property
-    def stamp(self) -> str:
+    def start_timestamp(self) -> str:
         return self.run.rpartition("/")[2]
 
 
@@ -111,7 +111,7 @@ def read_store(root: Path, kept: DigestFile | None = None) -> StoreSnapshot:
         except OSError as error:
             raise store.make_unwritable_error(root / digests.FILE, error) from error
     nights: dict[str, Night] = {}
-    for one in sorted([*known.values(), *new], key=lambda one: one.stamp):
+    for one in sorted([*known.values(), *new], key=lambda one: one.start_timestamp):
         if one.night not in nights:
             nights[one.night] = Night(one.night)
         nights[one.night].runs.append(one)
@@ -169,7 +169,7 @@ def _read_new_runs(
     new: list[Digest] = []
     unjudged: list[UncheckedRun] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
-    find_night = _make_night_finder(root, known.values()) if unread else None
+    find_night = _make_run_to_night_lookup(root, known.values()) if unread else None
     for run in unread:
         assert find_night is not None
         folder = root / run
@@ -189,7 +189,7 @@ def _read_new_runs(
 
 def _explain_missing_verdict(folder: Path, missing: str) -> tuple[State, str]:
     if file_locks.is_held(folder / store.LOCK):
-        return "in progress", _describe_progress(folder / "history.jsonl")
+        return "in progress", _describe_run_progress(folder / "history.jsonl")
     if missing.endswith("test.json"):
         return "damaged", "test.json is missing: the run was stopped before it began"
     if not (folder / "history.jsonl").exists():
@@ -197,7 +197,7 @@ def _explain_missing_verdict(folder: Path, missing: str) -> tuple[State, str]:
     return "ended early", "before it was judged"
 
 
-def _describe_progress(history: Path) -> str:
+def _describe_run_progress(history: Path) -> str:
     """Describe how far a run has got, as in "12 s, 2,408 events", from the end of its history file.
 
     Return "" if the file has no readable event.
@@ -212,7 +212,7 @@ def _describe_progress(history: Path) -> str:
         return ""
 
 
-def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
+def _make_run_to_night_lookup(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
     """Return a function that takes a run's directory, and returns the name of the night it belongs to.
 
     `known` has the runs that are already indexed. Call the function for the other runs in the order of their

@@ -34,16 +34,16 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
     word, tone, why = words.build_headline(view)
     root, up = view.store.root, "../../" if within else ""
 
-    def report_url(run: Digest) -> str | None:
-        return report_url_for_directory(run.run)
+    def find_report_url(run: Digest) -> str | None:
+        return find_report_url_for_directory(run.run)
 
-    def report_url_for_directory(run: str | None) -> str | None:
+    def find_report_url_for_directory(run: str | None) -> str | None:
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     fixed = [bug for bug in view.bugs if bug.status == "fixed"]
     late = {night.name for night in view.nights[-_LATE:]}
-    trends = list(_draw_trends(view.lines))
+    trends = list(_draw_metric_sparklines(view.lines))
     return pages.render(
         _HERE / "page.html",
         {"page": (_HERE / "page.js").read_text(encoding="utf-8")},
@@ -60,15 +60,15 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         earlier=[bug for bug in fixed if bug.fixed_in not in late],
         trends=trends,
         changes=[
-            (key, line) for key, mine in view.lines.items() for line in mine if line.is_worse is not None
+            (key, line) for key, mine in view.lines.items() for line in mine if line.has_regressed is not None
         ],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
         months=_build_calendar_by_month(view.store, up),
         latest=[
             _build_calendar_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])
         ],
-        report_url=report_url,
-        report_url_for_directory=report_url_for_directory,
+        find_report_url=find_report_url,
+        find_report_url_for_directory=find_report_url_for_directory,
         runs_shown=_RUNS_SHOWN,
         words=words,
     )
@@ -115,18 +115,18 @@ class Sparkline:
 WIDTH, HEIGHT = 96, 26
 
 
-def _draw_trends(
+def _draw_metric_sparklines(
     lines: Mapping[Key, Sequence[MetricSeries]],
 ) -> Iterator[tuple[Key, Mapping[str, Sparkline]]]:
     for key, mine in sorted(lines.items()):
-        drawn = {line.figure: _draw_sparkline(line) for line in mine if line.last is not None}
+        drawn = {line.figure: _draw_sparkline(line) for line in mine if line.last_value is not None}
         if drawn:
             yield key, drawn
 
 
 def _draw_sparkline(line: MetricSeries) -> Sparkline:
     """Return the sparkline of a metric, scaled from 0 to its maximum, with the nights evenly spaced."""
-    assert line.last is not None
+    assert line.last_value is not None
     high = max(value for value in line.values if value is not None) or 1.0
     step = WIDTH / max(1, len(line.values) - 1)
 
@@ -143,6 +143,6 @@ def _draw_sparkline(line: MetricSeries) -> Sparkline:
     return Sparkline(
         line,
         [" ".join(f"{x},{y}" for x, y in some) for some in segments if len(some) > 1],
-        to_coordinates(len(line.values) - 1, line.last),
+        to_coordinates(len(line.values) - 1, line.last_value),
         words.describe_trend(line),
     )

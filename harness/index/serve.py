@@ -75,8 +75,8 @@ class _Handler(SimpleHTTPRequestHandler):
             return
         path = unquote(urlsplit(self.path).path)
         if path in ("/", f"/{nights.PAGE}"):
-            self._send_store_page()
-        elif (file := self._resolve_file()) is None:
+            self._send_index_page()
+        elif (file := self._resolve_requested_file()) is None:
             self._send_not_found()
         elif self._can_render_missing_report(file):
             self._send_report(file.parent)
@@ -104,7 +104,7 @@ class _Handler(SimpleHTTPRequestHandler):
     def _send_not_found(self) -> None:
         self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages and logs are served")
 
-    def _resolve_file(self) -> Path | None:
+    def _resolve_requested_file(self) -> Path | None:
         """Return the path of the page or log that the request asks for. The file may not exist.
 
         Return None if the request is for anything else, which must not be served.
@@ -128,7 +128,7 @@ class _Handler(SimpleHTTPRequestHandler):
         self.send_error(HTTPStatus.FORBIDDEN, f"The host name must be {' or '.join(_HERE)}")
         return False
 
-    def _send_store_page(self) -> None:
+    def _send_index_page(self) -> None:
         try:
             tag, text = self._pages.get_current_page()
         except StoreError as error:

@@ -16,10 +16,10 @@ _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 def format_markdown(view: NightView) -> str:
     """Return the contents of summary.md."""
-    return "\n".join(_format_lines(view)) + "\n"
+    return "\n".join(_format_markdown_lines(view)) + "\n"
 
 
-def _format_lines(view: NightView) -> Iterator[str]:
+def _format_markdown_lines(view: NightView) -> Iterator[str]:
     word, tone, why = words.build_headline(view)
     yield f"### {_MARKS[tone]} {word}"
     yield ""
@@ -36,7 +36,7 @@ def _format_lines(view: NightView) -> Iterator[str]:
         for cause in view.hunt.failures:
             others = f" Also: {escape_markdown('; '.join(cause.others))}." if cause.others else ""
             yield f"- **{escape_markdown(cause.name)}.** {cause.description}{others}"
-        yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage)
+        yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage_sections)
     for grid in view.grids:
         yield from _format_grid(grid)
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from splitbrain.harness import store
 from splitbrain.harness.index import figures, grid, hunt, nights
-from splitbrain.harness.index.bugs import Bug, track_bugs
+from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
 from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import Grid
@@ -76,10 +76,10 @@ def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
         nights=shown,
         planned=planned,
         is_running=planned is not None and record.is_running(seen.root / record.FOLDER / begins),
-        bugs=track_bugs(shown),
+        bugs=collect_bugs_with_status(shown),
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
-        unjudged=[one for one in seen.unjudged if begins <= one.stamp < ends][::-1],
+        unjudged=[one for one in seen.unjudged if begins <= one.start_timestamp < ends][::-1],
         hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
         planned_hunts=record.read_hunts(directory / begins) if shown else (),
     )
@@ -112,7 +112,7 @@ def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
             continue
         for folder in there:
             if (folder / name).exists():
-                if name == SCENARIO and _may_need_trust(folder):
+                if name == SCENARIO and _may_need_trust_flag(folder):
                     # The store may be a stranger's, so the command that is copied does not have the option.
                     title += " (if you made this run or trust its commands and settings, add --trust)"
                 return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
@@ -124,7 +124,7 @@ def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
     return None
 
 
-def _may_need_trust(folder: Path) -> bool:
+def _may_need_trust_flag(folder: Path) -> bool:
     """Return whether commands on this stored run may need `--trust`, because it has a custom program or
     settings.
 

@@ -117,7 +117,10 @@ def describe_plan_progress(view: NightView) -> Iterator[str]:
         assert record.hunt is not None
         skipped = next((f" {one.reason}" for one in record.entries[:1] if one.state == "skipped"), "")
         how = "is over" if record.finished else "is not over"
-        yield f"The hunt of {' '.join(record.hunt.shown)} {how}.{skipped or ' ' + summarize(record).headline}"
+        yield (
+            f"The hunt of {' '.join(record.hunt.redacted_options)} {how}."
+            f"{skipped or ' ' + summarize(record).headline}"
+        )
     under_way = sum(one.state == "in progress" for one in view.unjudged)
     if under_way:
         yield f"{pluralize(under_way, 'run')} {'is' if under_way == 1 else 'are'} in progress."
@@ -174,7 +177,7 @@ def _describe_unseen_bugs(bugs: Sequence[Bug]) -> str:
 def describe_bug_history(bug: Bug) -> str:
     """Describe a bug's history in a sentence or two, such as "Present since 2026-03-04 22:00, in 3 of 8 runs
     ..."."""
-    often = format_frequency(bug.seen, bug.tried)
+    often = format_bug_frequency(bug.seen, bug.tried)
     match bug.status:
         case "new" | "back":
             came = "New" if bug.status == "new" else "Back after being fixed"
@@ -234,7 +237,7 @@ def format_system_version(run: Digest) -> str:
     return f"{run.system} {run.version}".rstrip()
 
 
-def format_frequency(seen: int, tried: int) -> str:
+def format_bug_frequency(seen: int, tried: int) -> str:
     """Say that a bug showed in `seen` of `tried` runs, as in "3 of 8 runs that could show it"."""
     if tried == 1:
         return "the only run that could show it"
@@ -317,7 +320,7 @@ def describe_trend(line: MetricSeries) -> str:
     """Return a sparkline's text for screen readers: "latency p99 in 6 nights: 1.2 ms to 3 ms, the last 2.1
     ms"."""
     values = [value for value in line.values if value is not None]
-    low, high, last = (format_metric(line.figure, one) for one in (min(values), max(values), line.last))
+    low, high, last = (format_metric(line.figure, one) for one in (min(values), max(values), line.last_value))
     return f"{FIGURES[line.figure][0]} in {pluralize(len(values), 'night')}: {low} to {high}, the last {last}"
 
 
@@ -327,13 +330,12 @@ def describe_latest_change(line: MetricSeries) -> str:
     before = f"{len(line.earlier_values)} nights before"
     most = (
         max(line.earlier_values)
-        if line.last is not None and line.last > max(line.earlier_values)
+        if line.last_value is not None and line.last_value > max(line.earlier_values)
         else min(line.earlier_values)
     )
     bound = "at most" if most == max(line.earlier_values) else "at least"
-    return (
-        f"{format_metric(line.figure, line.last)}, {format_metric(line.figure, most)} {bound} in the {before}"
-    )
+    latest = format_metric(line.figure, line.last_value)
+    return f"{latest}, {format_metric(line.figure, most)} {bound} in the {before}"
 
 
 def pluralize(number: int, thing: str) -> str:

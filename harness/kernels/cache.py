@@ -54,7 +54,7 @@ _STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.hash_kernel_sources())).encod
 
 
 @functools.cache
-def cache_directory() -> Path:
+def get_cache_directory() -> Path:
     """Return the directory that caches the compiled Numba functions for the current sources and toolchain."""
     ours: Any = AppDirs(appname="splitbrain", appauthor=False)  # type: ignore[no-untyped-call]
     base = numba.config.CACHE_DIR or ours.user_cache_dir  # type: ignore[attr-defined]
@@ -77,10 +77,10 @@ def _create_cache_directory(directory: Path) -> None:
 def is_writable() -> bool:
     """Return whether the cache directory is writable, so that compiled kernels persist."""
     try:
-        _create_cache_directory(cache_directory())
+        _create_cache_directory(get_cache_directory())
     except OSError:
         return False
-    return os.access(cache_directory(), os.W_OK)
+    return os.access(get_cache_directory(), os.W_OK)
 
 
 def count_compiled_kernels() -> int:
@@ -89,7 +89,7 @@ def count_compiled_kernels() -> int:
     The result is the number of files in the cache, or the number of functions that this process has compiled,
     whichever is greater.
     """
-    return max(sum(1 for _ in cache_directory().glob("*.*.*")), COMPILATION.kernels)
+    return max(sum(1 for _ in get_cache_directory().glob("*.*.*")), COMPILATION.kernels)
 
 
 class _KernelCache(_Cache):
@@ -102,17 +102,17 @@ class _KernelCache(_Cache):
 
     @property
     def cache_path(self) -> str:
-        return str(cache_directory())
+        return str(get_cache_directory())
 
     def load_overload(self, signature: Any, target: Any) -> Any:
         target.refresh()
         with contextlib.suppress(OSError):  # missing or read-only
             os.utime(
-                cache_directory()
+                get_cache_directory()
             )  # mark it as used, so that `_create_cache_directory` does not evict it
         file = self._build_cache_path(signature, target.codegen())
         if not file.exists():
-            _link_from_other_cache(file)
+            _hardlink_from_other_cache_directory(file)
         try:
             payload = pickle.loads(file.read_bytes())
             return compiler.CompileResult._rebuild(target, *payload)  # type: ignore[no-untyped-call]
@@ -144,7 +144,7 @@ class _KernelCache(_Cache):
         sources_digest = sources.hash_kernel_sources(self._module if alone else None)
         target = (*_TOOLCHAIN, codegen.magic_tuple())
         key = repr((self._function, str(signature), target, closed_over, sources_digest))
-        return cache_directory() / f"{self._function}.{hashlib.sha256(key.encode()).hexdigest()[:16]}"
+        return get_cache_directory() / f"{self._function}.{hashlib.sha256(key.encode()).hexdigest()[:16]}"
 
     def enable(self) -> None: ...
 
@@ -153,7 +153,7 @@ class _KernelCache(_Cache):
     def flush(self) -> None: ...
 
 
-def _link_from_other_cache(file: Path) -> None:
+def _hardlink_from_other_cache_directory(file: Path) -> None:
     """Reuse compiled code from another cache directory, by creating `file` as a hard link to it.
 
     A file with the same name has the same code, because the name includes a digest of the sources. Nothing
@@ -170,7 +170,7 @@ def _link_from_other_cache(file: Path) -> None:
 def _has_unchanged_sources(module: str) -> bool:
     """Return whether the source files on disk still match the loaded code. The answer is cached per
     `module`."""
-    return sources.is_unchanged()
+    return sources.are_sources_unchanged()
 
 
 def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
@@ -243,6 +243,6 @@ event.register("numba:compile", COMPILATION)  # type: ignore[no-untyped-call]
 # Earlier names.
 TOLD = COMPILING_MESSAGE
 HEARD = COMPILATION
-folder = cache_directory
+folder = get_cache_directory
 keeps = is_writable
 done = count_compiled_kernels

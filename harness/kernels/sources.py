@@ -45,7 +45,7 @@ def _read_metadata_of_sources() -> dict[Path, tuple[int, int, int] | None]:
 _STAMPS_AT_IMPORT = _read_metadata_of_sources()
 
 
-def is_unchanged() -> bool:
+def are_sources_unchanged() -> bool:
     """Return whether no source file has changed since this module was imported."""
     return _read_metadata_of_sources() == _STAMPS_AT_IMPORT
 
@@ -59,7 +59,7 @@ def hash_kernel_sources(module: str | None = None) -> str:
     """Return a hash of the source files that define Numba functions, and of the files that they import.
 
     If `module` is given, such as "splitbrain.checkers.linearizability.online", only that file and its imports
-    count. The hash describes the loaded code as long as `is_unchanged()` is true.
+    count. The hash describes the loaded code as long as `are_sources_unchanged()` is true.
     """
     texts = _read_sources()
     path = "" if module is None else module.removeprefix("splitbrain.").replace(".", "/")

@@ -158,7 +158,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
-                for entry in _expand_table(table, given, seed):
+                for entry in _expand_runs_table_to_entries(table, given, seed):
                     entries.setdefault(entry.key, entry)
             except (PlanError, WrongOption, UnknownName) as error:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
@@ -191,7 +191,7 @@ def _parse_toml(text: str, name: str) -> dict[str, Any]:
         raise limits.LimitExceeded(name, limits.NESTING) from None
     except ValueError:  # Python's own limit on the digits of an integer
         raise limits.LimitExceeded(name, limits.NUMBER) from None
-    _check_value_limits(content, name, depth=1)
+    _check_toml_value_limits(content, name, depth=1)
     return content
 
 
@@ -207,7 +207,7 @@ def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> 
     return "" if character.isascii() else f": retype the {unicodedata.name(character, 'character').lower()}"
 
 
-def _check_value_limits(item: object, name: str, depth: int) -> None:
+def _check_toml_value_limits(item: object, name: str, depth: int) -> None:
     """Raise LimitExceeded if the TOML value `item` is nested too deeply or contains too long a number.
 
     `name` identifies the plan in the message, and `depth` is the nesting depth of `item` itself.
@@ -216,7 +216,7 @@ def _check_value_limits(item: object, name: str, depth: int) -> None:
         if depth > limits.NESTING.default:
             raise limits.LimitExceeded(name, limits.NESTING)
         for inner in item.values() if isinstance(item, dict) else item:
-            _check_value_limits(inner, name, depth + 1)
+            _check_toml_value_limits(inner, name, depth + 1)
     elif isinstance(item, int) and item and math.log10(abs(item)) > limits.NUMBER.default:
         raise limits.LimitExceeded(name, limits.NUMBER)
 
@@ -255,7 +255,9 @@ def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
 # --- From tables to runs -----------------------------------------------------------------------------------
 
 
-def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
+def _expand_runs_table_to_entries(
+    table: dict[str, Any], given: Sequence[str], seed: int
+) -> Iterator[EntryRecord]:
     """Yield a plan entry for each combination of the values in one [[runs]] table of the plan file.
 
     `given` has the command line's options, which override the table's. Raises PlanError, WrongOption or
@@ -412,6 +414,6 @@ def _check_nemesis(options: Options) -> None:
         raise PlanError(f"nemesis: {error}") from error
 
 
-def list_overrides(options: Options) -> list[str]:
+def list_plan_override_arguments(options: Options) -> list[str]:
     """Return the options of the command line that apply to every run of a night."""
     return list_non_default_arguments(options, "plan")

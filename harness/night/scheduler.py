@@ -130,7 +130,7 @@ class Scheduler:
             self._writer.close()
             index.refresh(self._root, terminal)  # the index also shows entries that did not run
 
-    def remaining_seconds(self) -> float:
+    def compute_remaining_seconds(self) -> float:
         """Return the seconds that are left of the budget."""
         return self.record.budget_seconds - self._compute_spent_seconds()
 
@@ -181,7 +181,7 @@ class Scheduler:
             job = Job(
                 entry=entry,
                 store=str(self._root),
-                seconds=self.remaining_seconds(),
+                seconds=self.compute_remaining_seconds(),
                 trial=self._build_trial_context(),
             )
             try:
@@ -214,10 +214,11 @@ class Scheduler:
         return [
             number
             for number, demand in self._demands.items()
-            if self.record.entries[number].state == "planned" and demand.seconds <= self.remaining_seconds()
+            if self.record.entries[number].state == "planned"
+            and demand.seconds <= self.compute_remaining_seconds()
         ]
 
-    def _draw_trial(self) -> list[int]:
+    def _draw_and_append_trial(self) -> list[int]:
         """Draw random trials until one fits in the remaining time, and append that trial to the hunt's
         entries.
 
@@ -226,7 +227,7 @@ class Scheduler:
         """
         for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
             demand = _EntryRequirements.from_entry(entry, self._root)
-            if demand.seconds <= self.remaining_seconds():
+            if demand.seconds <= self.compute_remaining_seconds():
                 self._demands[number := len(self.record.entries)] = demand
                 self.record.entries.append(entry)
                 return [number]
@@ -236,7 +237,7 @@ class Scheduler:
     def _choose_next_entry(self) -> int | None:
         """Return the index of the plan entry to start next, or None if no entry can start now."""
         taken = {place for number in self._workers for place in self._demands[number].places}
-        in_time = self._list_entries_that_fit_budget() or self._draw_trial()
+        in_time = self._list_entries_that_fit_budget() or self._draw_and_append_trial()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
         simulated = {entry.world == SIMULATED_WORLD for entry in self.list_running_entries()}
 
@@ -246,7 +247,7 @@ class Scheduler:
 
         return min(possible, key=compute_priority, default=None)
 
-    def _prioritize_simulation(self, over: EntryRecord) -> None:
+    def _prioritize_simulated_entries_after_failure(self, over: EntryRecord) -> None:
         """After an entry fails on real processes, schedule the simulated entries for its system and workload
         next.
 
@@ -265,7 +266,7 @@ class Scheduler:
         """Wait for updates from the workers, save them, and yield the entries that have ended."""
         for number, worker in self._receive_updates():
             if worker is None:
-                self._prioritize_simulation(self.record.entries[number])
+                self._prioritize_simulated_entries_after_failure(self.record.entries[number])
             self._save_after_entry_change(self.record.entries[number])
             if worker is not None:
                 worker.acknowledge()

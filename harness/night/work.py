@@ -130,7 +130,9 @@ class EntryRunner:
     def _make_test_record(self) -> TestRecord:
         return resolve.build_test_record(self._options, self.entry.workload, self.entry.nemesis)
 
-    def _run_once(self, test_record: TestRecord, failed: sweep.SeedRun | None = None) -> RunRecord:
+    def _run_once(
+        self, test_record: TestRecord, failed: sweep.SeedResultWithHistory | None = None
+    ) -> RunRecord:
         """Run the test once, and add the result to the entry.
 
         If this run repeats a seed that failed in a simulator sweep, `failed` is that earlier result.
@@ -161,7 +163,7 @@ class EntryRunner:
             done.seconds = round(time.monotonic() - began, 3)
             if any(problem.kind == "interrupted" for problem in results.problems):
                 self._deadline = began  # the run has absorbed the Ctrl-C, and no rerun may follow
-            if (why := _explain_early_end(results)) is not None:
+            if (why := _explain_aborted_run(results)) is not None:
                 self._mark_interrupted(why)
             else:
                 if failed is not None and failed.result.outcome != results.outcome:
@@ -241,7 +243,7 @@ class EntryRunner:
         ):
             self._shrink_failed_run(self._root / done.folder)
 
-    def _find_failing_seed(self, common: sweep.Plan) -> sweep.SeedRun | None:
+    def _find_failing_seed(self, common: sweep.Plan) -> sweep.SeedResultWithHistory | None:
         """Simulate the entry's seeds in order, and return the first run that fails.
 
         Return None if all seeds pass, or if the time runs out first.
@@ -260,7 +262,9 @@ class EntryRunner:
                 told = time.monotonic()
         return None
 
-    def _store_unreproduced_failure(self, test_record: TestRecord, failed: sweep.SeedRun) -> None:
+    def _store_unreproduced_failure(
+        self, test_record: TestRecord, failed: sweep.SeedResultWithHistory
+    ) -> None:
         """Save the run `failed` in the store, so that its failure is not lost.
 
         This is needed when a seed failed in a simulator sweep, but had a different outcome when it was rerun.
@@ -296,10 +300,10 @@ class EntryRunner:
             pass  # keep the smallest scenario so far
         (folder / night.SMALL).write_bytes(scenario.encode(smallest))
         (folder / night.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
-        (folder / night.TEST).write_text(formatting.format_pytest(smallest))
+        (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest))
 
 
-def _explain_early_end(results: Results) -> str | None:
+def _explain_aborted_run(results: Results) -> str | None:
     """Return the reason if Ctrl-C or a full disk ended the run before it showed a failure, or else None."""
     whys = [problem.message for problem in results.problems if problem.kind in ("interrupted", "store")]
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None

@@ -19,7 +19,7 @@ from typing import Any, Literal, NoReturn, TypeAlias
 
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.limits import OPTION_HELP, override_limits
-from splitbrain.harness.options.numbers import parse_command, parse_count, parse_positive_number
+from splitbrain.harness.options.numbers import parse_count, parse_positive_number, validate_shell_command
 
 Command = Literal["test", "night", "hunt", "plan", "sweep", "shrink"]
 """A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""
@@ -263,7 +263,7 @@ TABLE: Sequence[Option] = (
         "agent",
         "run this command as the system's agent, instead of its own",
         field="agent",
-        parse=parse_command,
+        parse=validate_shell_command,
         to_field=lambda text: shlex.split(text) or None,
         from_field=lambda words: shlex.join(words) if words else None,
     ),

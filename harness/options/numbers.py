@@ -29,7 +29,7 @@ def parse_positive_number(text: str) -> float:
     return value
 
 
-def parse_command(text: str) -> str:
+def validate_shell_command(text: str) -> str:
     """Return `text` unchanged. Raises ArgumentTypeError if a shell could not split it into words."""
     try:
         shlex.split(text)

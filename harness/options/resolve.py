@@ -153,7 +153,7 @@ def build_test_record(options: Options, workload: str, nemesis: str) -> TestReco
 
     described = build_spec(options, workload, nemesis)
     try:
-        capabilities = assembly.probe_capabilities(build_world(options), nemesis)
+        capabilities = assembly.probe_world_capabilities(build_world(options), nemesis)
     except SetupError as error:
         raise WrongOption(str(error)) from error
     return msgspec.structs.replace(

@@ -121,8 +121,10 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     shown["pictures"] = pictures
     found = [logs.read(path, node, len(run.logs), run.start_time, seconds) for node, path in run.logs]
     shown["logs"] = found
-    if steps := run.steps or log_events.extract_steps(found, history):
-        data["protocol"] = protocol.build_view(steps, run.nodes, lasted, run.results, history)
+    if steps := run.steps or log_events.extract_protocol_events(found, history):
+        data["protocol"] = protocol.build_protocol_diagram_data(
+            steps, run.nodes, lasted, run.results, history
+        )
     shown["levels"] = logs.LEVELS
     data["logs"] = [
         {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "head": log.head,
@@ -150,7 +152,7 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
     offsets = series.extract_clock_offsets(history)
     latencies = series.build_latency_table(history)
     if len(history):
-        data["charts"] = charts.build_document(
+        data["charts"] = charts.build_bokeh_document(
             series.get_duration_seconds(history),
             operations,
             faults,

@@ -21,7 +21,13 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from splitbrain.harness.report import series
-from splitbrain.harness.report.figures import Figure, Model, Source, make_fixed_ticker, map_columns
+from splitbrain.harness.report.figures import (
+    Figure,
+    Model,
+    Source,
+    make_fixed_ticker,
+    map_attributes_to_columns,
+)
 from splitbrain.harness.report.figures import serialize_document as bokeh_document
 from splitbrain.harness.report.formatting import format_duration
 
@@ -34,21 +40,21 @@ MARKERS = ("circle", "square", "triangle", "diamond")
 """The scatter marker of each operation function, in order. Further functions share the last marker."""
 DATACENTERS = ("#4477aa", "#ccbb44", "#228833", "#aa3377", "#66ccee", "#ee8866")
 """Paul Tol's colour-blind-safe colours. They are distinct on light and dark backgrounds."""
-_SIDES = map_columns("left", "right", "top", "bottom")
+_SIDES = map_attributes_to_columns("left", "right", "top", "bottom")
 _TIP = (
     '<div style="max-width:26rem;font:13px/1.45 system-ui,sans-serif"><b>@what</b><br>@when<br>'
     '<span style="opacity:.8">@who @hint</span></div>'
 )
 
 
-def build_document(
+def build_bokeh_document(
     seconds: float,
     operations: series.Operations,
     faults: Sequence[series.FaultInterval],
     marks: Sequence[MarkRecord],
     rates: series.Rates,
-    bands: Sequence[series.StatusInterval],
-    answers: Sequence[series.StatusInterval],
+    bands: Sequence[series.ObservedStatusInterval],
+    answers: Sequence[series.ObservedStatusInterval],
     offsets: series.Offsets,
     nodes: Sequence[str],
 ) -> dict[str, Any]:
@@ -87,15 +93,15 @@ def build_document(
             charts.draw_timeline(operations),
         ]
     if offsets:
-        roots.append(charts.draw_clocks(offsets))
+        roots.append(charts.draw_clock_offsets(offsets))
     if bands:
         roots.append(charts.draw_membership(bands, nodes))
     if answers:
-        roots.append(charts.draw_datacenters(answers, nodes))
+        roots.append(charts.draw_serving_datacenters(answers, nodes))
     return bokeh_document(roots)
 
 
-def assign_datacenter_colours(bands: Sequence[series.StatusInterval]) -> dict[str, str]:
+def assign_datacenter_colours(bands: Sequence[series.ObservedStatusInterval]) -> dict[str, str]:
     """Choose a chart colour for each datacenter that served a query, and return the colours by name."""
     names = sorted({band.status for band in bands} - {series.NOWHERE})
     colours = {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(names)}
@@ -126,10 +132,10 @@ class _ChartFactory:
             source.attributes["name"] = "fault-words"
             colour = self.marks[number].colour
             drawn.append(
-                plot.draw("Quad", source, _SIDES, fill_color=colour, fill_alpha=0.32, line_color=colour)
+                plot.add_glyph("Quad", source, _SIDES, fill_color=colour, fill_alpha=0.32, line_color=colour)
             )
-            words = map_columns(x="left", y="middle", text="shown")
-            plot.draw(
+            words = map_attributes_to_columns(x="left", y="middle", text="shown")
+            plot.add_glyph(
                 "Text", source, words, tag="text", x_offset=5, text_font_size="12px", text_baseline="middle"
             )
         plot.add_tooltips(drawn, "<b>@what</b><br>@when")
@@ -145,12 +151,12 @@ class _ChartFactory:
             "latency", 300, _make_latency_range(took[took > 0]), label="latency", log=True
         )
         density = _make_empty_data_source("latency-density", "image", "x", "y", "dw", "dh")
-        plot.draw("ImageRGBA", density, map_columns("image", "x", "y", "dw", "dh"))
+        plot.add_glyph("ImageRGBA", density, map_attributes_to_columns("image", "x", "y", "dw", "dh"))
         points = [
-            plot.draw(
+            plot.add_glyph(
                 "Scatter",
                 _make_empty_data_source(f"latency-{outcome}", "x", "y", "marker"),
-                map_columns("x", "y", "marker"),
+                map_attributes_to_columns("x", "y", "marker"),
                 tag=outcome,
                 size=size,
                 fill_alpha=0.55 if outcome == "ok" else 0.9,
@@ -170,9 +176,11 @@ class _ChartFactory:
         middle = (rates.edges[1:] + rates.edges[:-1]) / 2
         for (name, values), dash in zip(rates.quantiles.items(), ([], [], [6, 3], [2, 2]), strict=True):
             source = Source({"x": middle, "y": np.maximum(values, y_range.attributes["start"] / 10)})
-            plot.draw("Line", source, map_columns("x", "y"), tag=name, line_width=2, line_dash=dash)
+            plot.add_glyph(
+                "Line", source, map_attributes_to_columns("x", "y"), tag=name, line_width=2, line_dash=dash
+            )
             # A bin between two empty bins has no line segment, so also draw points.
-            plot.draw("Scatter", source, map_columns("x", "y"), tag=name, size=3)
+            plot.add_glyph("Scatter", source, map_attributes_to_columns("x", "y"), tag=name, size=3)
         return plot
 
     def draw_throughput(self, rates: series.Rates) -> Figure:
@@ -182,7 +190,7 @@ class _ChartFactory:
         for outcome in ("ok", "fail", "info"):
             source = Source({"x": edges, "y": np.repeat(getattr(rates, outcome), 2)})
             width = 2 if outcome == "ok" else 1.5
-            plot.draw("Line", source, map_columns("x", "y"), tag=outcome, line_width=width)
+            plot.add_glyph("Line", source, map_attributes_to_columns("x", "y"), tag=outcome, line_width=width)
         return plot
 
     def draw_timeline(self, operations: series.Operations) -> Figure:
@@ -191,7 +199,7 @@ class _ChartFactory:
         height = int(min(max(count * 18, 160), max(480, count * 8))) + 44
         plot = self._new_figure("timeline", height, _make_axis_range(count - 0.5, -0.5))
         bars = [
-            plot.draw(
+            plot.add_glyph(
                 "Quad",
                 _make_empty_data_source(f"timeline-{outcome}", *_SIDES),
                 _SIDES,
@@ -200,18 +208,18 @@ class _ChartFactory:
             )
             for outcome in ("ok", "fail", "info", "offence")
         ]
-        flags = plot.draw(
+        flags = plot.add_glyph(
             "Scatter",
             _make_empty_data_source("timeline-flag", "x", "y"),
-            map_columns("x", "y"),
+            map_attributes_to_columns("x", "y"),
             tag="offence",
             marker="inverted_triangle",
             size=11,
         )
-        plot.draw(
+        plot.add_glyph(
             "Text",
             _make_empty_data_source("timeline-words", "left", "middle", "text", "ink"),
-            map_columns("text", x="left", y="middle", text_color="ink"),
+            map_attributes_to_columns("text", x="left", y="middle", text_color="ink"),
             x_offset=4,
             text_baseline="middle",
             text_font_size="11px",
@@ -227,10 +235,15 @@ class _ChartFactory:
         plot.grid.attributes["ticker"] = make_fixed_ticker(row - 0.5 for row in starts[1:-1])
         return plot
 
-    def draw_clocks(self, offsets: series.Offsets) -> Figure:
+    def draw_clock_offsets(self, offsets: series.Offsets) -> Figure:
         """Draw each node's wall clock offset, on a scale that shows both small and large offsets."""
-        ticks = {_offset_to_y(seconds): words for seconds, words in _OFFSETS.items()}
-        heights = [_offset_to_y(one) for _, values in offsets.values() for one in values if np.isfinite(one)]
+        ticks = {_clock_offset_to_y_coordinate(seconds): words for seconds, words in _OFFSETS.items()}
+        heights = [
+            _clock_offset_to_y_coordinate(one)
+            for _, values in offsets.values()
+            for one in values
+            if np.isfinite(one)
+        ]
         low, high = min([*heights, -1.0]), max([*heights, 1.0])
         plot = self._new_figure("clocks", 240, _make_axis_range(low * 1.08, high * 1.08), label="offset")
         plot.set_ticks(ticks, ticks)
@@ -240,21 +253,28 @@ class _ChartFactory:
             source = Source(
                 {
                     "x": np.array(times),
-                    "y": np.array([_offset_to_y(one) for one in values]),
+                    "y": np.array([_clock_offset_to_y_coordinate(one) for one in values]),
                     "what": [f"{node}: {one:+.6f} s" for one in values],
                     "when": [f"{at:.3f} s" for at in times],
                 }
             )
-            plot.draw("Line", source, map_columns("x", "y"), line_color=colour, line_width=1.5)
+            plot.add_glyph(
+                "Line", source, map_attributes_to_columns("x", "y"), line_color=colour, line_width=1.5
+            )
             drawn.append(
-                plot.draw(
-                    "Scatter", source, map_columns("x", "y"), size=5, fill_color=colour, line_color=colour
+                plot.add_glyph(
+                    "Scatter",
+                    source,
+                    map_attributes_to_columns("x", "y"),
+                    size=5,
+                    fill_color=colour,
+                    line_color=colour,
                 )
             )
         plot.add_tooltips(drawn, "<b>@what</b><br>@when")
         return plot
 
-    def draw_membership(self, bands: Sequence[series.StatusInterval], nodes: Sequence[str]) -> Figure:
+    def draw_membership(self, bands: Sequence[series.ObservedStatusInterval], nodes: Sequence[str]) -> Figure:
         """Draw a timeline of each member's status, with one line for each node that observes it.
 
         In a large cluster, the observers are merged into one line per member.
@@ -269,7 +289,7 @@ class _ChartFactory:
         plot = self._new_figure("membership", height, rows)
         drawn = []
         for status in series.STATUSES:
-            chosen = [band for band in bands if _normalize_status(band.status) == status]
+            chosen = [band for band in bands if _normalize_member_status(band.status) == status]
             source = Source(
                 {
                     "y": [band.target if single else (band.target, band.observer) for band in chosen],
@@ -279,10 +299,10 @@ class _ChartFactory:
                     "when": [_format_interval(band.start, band.end) for band in chosen],
                 }
             )
-            bars = plot.draw(
+            bars = plot.add_glyph(
                 "HBar",
                 source,
-                map_columns("y", "left", "right"),
+                map_attributes_to_columns("y", "left", "right"),
                 tag=status,
                 height=0.82,
                 line_width=0,
@@ -305,7 +325,9 @@ class _ChartFactory:
             }
         return plot
 
-    def draw_datacenters(self, bands: Sequence[series.StatusInterval], nodes: Sequence[str]) -> Figure:
+    def draw_serving_datacenters(
+        self, bands: Sequence[series.ObservedStatusInterval], nodes: Sequence[str]
+    ) -> Figure:
         """Draw one line per node that shows which datacenter served its clients."""
         asked = {band.observer for band in bands}
         lanes = [node for node in nodes if node in asked]
@@ -323,8 +345,10 @@ class _ChartFactory:
                     "when": [_format_interval(band.start, band.end) for band in chosen],
                 }
             )
-            sides = map_columns("y", "left", "right")
-            drawn.append(plot.draw("HBar", source, sides, height=0.8, fill_color=colour, line_color=colour))
+            sides = map_attributes_to_columns("y", "left", "right")
+            drawn.append(
+                plot.add_glyph("HBar", source, sides, height=0.8, fill_color=colour, line_color=colour)
+            )
         plot.add_tooltips(drawn, "<b>@what</b><br>@when")
         plot.grid.attributes["visible"] = False
         return plot
@@ -339,10 +363,10 @@ class _ChartFactory:
             plot.set_ticks(decades, {decade: _format_duration_tick(decade) for decade in decades})
         for mark, source in zip(self.marks, self.fault_sources, strict=True):
             if len(source):
-                plot.draw(
+                plot.add_glyph(
                     "VStrip",
                     source,
-                    map_columns(x0="left", x1="right"),
+                    map_attributes_to_columns(x0="left", x1="right"),
                     level="underlay",
                     fill_color=mark.colour,
                     fill_alpha=0.13,
@@ -370,7 +394,7 @@ _OFFSETS = {
 } | {0.0: "0"}
 
 
-def _offset_to_y(offset: float) -> float:
+def _clock_offset_to_y_coordinate(offset: float) -> float:
     """Map a clock offset to its y coordinate: logarithmic, but linear within a few milliseconds of zero."""
     return math.copysign(math.log10(1 + abs(offset) / 0.003), offset)
 
@@ -390,7 +414,7 @@ def _make_empty_data_source(name: str, *names: str) -> Source:
     return Source({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
 
 
-def _normalize_status(status: str) -> str:
+def _normalize_member_status(status: str) -> str:
     return status if status in series.STATUSES else "unknown"
 
 

@@ -33,7 +33,7 @@ _ARROW = 112.0  # the minimum length, which fits the label "realtime" and the ar
 _BEND = 34.0  # how far the two arrows between two boxes curve apart
 
 
-class _RecordedStep(msgspec.Struct):
+class _RecordedCycleStep(msgspec.Struct):
     """One transaction of a dependency cycle and its edge to the next one, as stored in the checker's
     evidence.
     """
@@ -71,7 +71,7 @@ class Arrow:
 
 
 @dataclass(frozen=True, slots=True)
-class StepDescription:
+class CycleStepDescription:
     """The description of one transaction, and of its edge to the next one."""
 
     name: str
@@ -88,20 +88,20 @@ class Cycle:
     boxes: list[Box]
     """Empty if there are too many transactions to draw."""
     arrows: list[Arrow]
-    words: list[StepDescription]
+    words: list[CycleStepDescription]
 
 
 def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
     """Compute a diagram of the cycle of transactions in the evidence. Return None if there is no cycle."""
     try:
-        steps = msgspec.convert(evidence.details.get("cycle"), list[_RecordedStep])
+        steps = msgspec.convert(evidence.details.get("cycle"), list[_RecordedCycleStep])
     except msgspec.ValidationError:
         return None
     if not steps:
         return None
     names = _name_transactions(history, steps)
     words = [
-        StepDescription(name, step.text, following, step.edge, step.why)
+        CycleStepDescription(name, step.text, following, step.edge, step.why)
         for step, name, following in zip(steps, names, [*names[1:], names[0]], strict=True)
     ]
     if not 2 <= len(words) <= BOXES_MAX:
@@ -128,7 +128,7 @@ def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
     return Cycle(max(x for x, _ in centres) + width / 2 + 2, bottom, boxes, arrows, words)
 
 
-def _name_transactions(history: History | None, steps: list[_RecordedStep]) -> list[str]:
+def _name_transactions(history: History | None, steps: list[_RecordedCycleStep]) -> list[str]:
     """Name the transactions T1, T2, ... by invocation order, or by completion order without a history."""
     began = [step.op for step in steps]
     if history is not None:
@@ -174,7 +174,7 @@ def _compute_gap_between_boxes(
 
 
 def _lay_out_arrow(
-    word: StepDescription,
+    word: CycleStepDescription,
     one: tuple[float, float],
     other: tuple[float, float],
     width: float,

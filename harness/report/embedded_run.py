@@ -63,7 +63,7 @@ def unpack(page: Path, directory: Path) -> None:
     Raises NoEmbeddedRun, NewerFormat, LimitExceeded or OSError.
     """
     found = re.search(
-        rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.read_unpacked(page)
+        rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.read_decompressed(page)
     )
     if found is None:
         raise NoEmbeddedRun("this is not a run's report, or it is from an older splitbrain")

@@ -73,7 +73,7 @@ class AxisBreak:
 
 
 @dataclass(frozen=True, slots=True)
-class Diagram:
+class TimelineDiagram:
     width: float
     height: float
     bars: list[Bar]
@@ -89,7 +89,9 @@ class Diagram:
     """`start` and `end` are the operations' span on the timeline, in seconds since the run began."""
 
 
-def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()) -> Diagram | None:
+def lay_out(
+    history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()
+) -> TimelineDiagram | None:
     """Compute a timeline diagram of the operations in the evidence. Return None if it has no client
     operations."""
     all_places = list_operation_indices(history, evidence)
@@ -105,7 +107,7 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
     culprit = _find_anomalous_operation(evidence, all_places, columns.invoke)
     labels = [_format_bar_label(history, place, evidence, place == culprit) for place in shown]
     widths = [len(label) * CHARACTER_WIDTH + 2 * _PAD for label in labels]
-    x, breaks = _place_events(history, spans, widths)
+    x, breaks = _compute_event_x_coordinates(history, spans, widths)
     by_node = sorted(shown, key=lambda place: _get_node_and_process(history, place))
     names = list(dict.fromkeys(_format_row_label(history, place) for place in by_node))
     rows = [Row(_TOP + number * _ROW + _BAR / 2, name) for number, name in enumerate(names)]
@@ -124,8 +126,8 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
     times = [history.time[columns.invoke[i]] / 1e9 for i in all_places]
     ends = [history.time[columns.complete[i]] / 1e9 for i in all_places if columns.complete[i] >= 0]
     width = max(x.values()) + 4
-    return Diagram(
-        width=max(width, measure_row_labels(names)),
+    return TimelineDiagram(
+        width=max(width, compute_row_label_width(names)),
         height=_TOP + len(names) * _ROW,
         bars=bars,
         rows=rows,
@@ -140,7 +142,7 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
     )
 
 
-def measure_row_labels(labels: Sequence[str]) -> float:
+def compute_row_label_width(labels: Sequence[str]) -> float:
     """Return the width in pixels that the longest of a diagram's row labels needs."""
     return max(map(len, labels), default=0) * CHARACTER_WIDTH + 4
 
@@ -160,7 +162,7 @@ def list_operation_indices(history: History, evidence: Evidence) -> list[int]:
     return sorted(found)
 
 
-def _place_events(
+def _compute_event_x_coordinates(
     history: History, spans: list[tuple[int, int]], widths: list[float]
 ) -> tuple[dict[int, float], list[AxisBreak]]:
     """Compute the horizontal layout of a timeline diagram.

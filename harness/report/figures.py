@@ -37,10 +37,10 @@ class Source(Model):
         return max(map(len, self.columns.values()))
 
 
-def map_columns(*same: str, **others: str) -> Mapping[str, str]:
-    """Build the `fields` argument of `Figure.draw`, which maps a glyph's attributes to column names.
+def map_attributes_to_columns(*same: str, **others: str) -> Mapping[str, str]:
+    """Build the `fields` argument of `Figure.add_glyph`, which maps a glyph's attributes to column names.
 
-    For example, `map_columns("x", y="middle")` gives `{"x": "x", "y": "middle"}`.
+    For example, `map_attributes_to_columns("x", y="middle")` gives `{"x": "x", "y": "middle"}`.
     """
     return {name: name for name in same} | others
 
@@ -89,7 +89,7 @@ class Figure(Model):
             outline_line_color=None,
         )
 
-    def draw(
+    def add_glyph(
         self,
         glyph: str,
         source: Source,

@@ -31,7 +31,7 @@ from splitbrain.harness.report.evidence import (
     CHARACTER_WIDTH,
     AxisBreak,
     Row,
-    measure_row_labels,
+    compute_row_label_width,
 )
 from splitbrain.harness.report.formatting import format_duration, format_value
 from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
@@ -147,11 +147,11 @@ class _LinearizationLayout:
             for one, place in zip(self.operations, self.places, strict=True)
         ]
         self.timed = any(one.start or one.finish for one in self.operations)
-        self.shown = self._select_operations()
+        self.shown = self._select_operations_to_draw()
 
     def build(self, faults: Sequence[LabelledFault]) -> Linearization:
         labels = {at: self._format_bar_label(at) for at in self.shown}
-        x, dots, breaks, width = self._place_events(labels)
+        x, dots, breaks, width = self._compute_horizontal_layout(labels)
         by_node = sorted(self.shown, key=lambda at: self.names[at])
         rows = list(dict.fromkeys(self.names[at][2] for at in by_node))
         y = {name: _LANE + number * _ROW + _BAR_AT for number, name in enumerate(rows)}
@@ -189,7 +189,7 @@ class _LinearizationLayout:
             )
         finish = self.moments[self.stuck][1] if self.stuck is not None else None
         return Linearization(
-            width=max(width + 4, measure_row_labels(rows)),
+            width=max(width + 4, compute_row_label_width(rows)),
             height=_LANE + len(rows) * _ROW + _STEP,
             bars=bars,
             rows=[Row(at + _BAR / 2, name) for name, at in y.items()],
@@ -202,10 +202,10 @@ class _LinearizationLayout:
                 for at in (*self.order, *([self.stuck] if self.stuck is not None else []))
             ],
             omitted=len(self.operations) - len(self.shown),
-            shades=lay_out_fault_bands(self._list_times_and_positions(x), width, faults),
+            shades=lay_out_fault_bands(self._list_event_times_with_x_coordinates(x), width, faults),
         )
 
-    def _list_times_and_positions(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
+    def _list_event_times_with_x_coordinates(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
         """Yield (time, x coordinate) for the start and end of each operation in the diagram.
 
         Yield nothing if the history has no times.
@@ -215,7 +215,7 @@ class _LinearizationLayout:
                 if moment is not None and (time := self._get_event_time(moment, at)) is not None:
                     yield round(time), x[moment]
 
-    def _select_operations(self) -> list[int]:
+    def _select_operations_to_draw(self) -> list[int]:
         """Return the indices of the operations to draw, in order of invocation.
 
         If there are more than OPERATIONS_MAX, keep those closest in time to the operation that could not be
@@ -226,16 +226,16 @@ class _LinearizationLayout:
             return sorted(indices, key=lambda at: self.moments[at][0])
         start, finish = self.moments[self.stuck if self.stuck is not None else indices[-1]]
 
-        def distance_to_stuck_operation(at: int) -> tuple[float, float]:
+        def compute_distance_to_unlinearizable_operation(at: int) -> tuple[float, float]:
             began, ended = self.moments[at]
             before = start[0] - ended[0] if ended is not None else 0.0
             after = began[0] - finish[0] if finish is not None else 0.0
             return max(before, after, 0.0), abs(start[0] - began[0])
 
-        nearest = sorted(indices, key=distance_to_stuck_operation)[:OPERATIONS_MAX]
+        nearest = sorted(indices, key=compute_distance_to_unlinearizable_operation)[:OPERATIONS_MAX]
         return sorted(nearest, key=lambda at: self.moments[at][0])
 
-    def _place_events(
+    def _compute_horizontal_layout(
         self, labels: dict[int, str]
     ) -> tuple[dict[_Moment, float], dict[int, float], list[AxisBreak], float]:
         """Compute the diagram's horizontal layout.
@@ -251,28 +251,28 @@ class _LinearizationLayout:
         breaks = []
         at_x, lane, previous = (
             1.0 - _STEP,
-            self._measure_state_label(self.number[waiting[0]] - 1 if waiting else 0),
+            self._compute_state_label_width(self.number[waiting[0]] - 1 if waiting else 0),
             None,
         )
         for moment in moments:
             at_x += _STEP
             operation = owner[moment]
-            gap = self._seconds_between_events(previous, moment, owner)
+            gap = self._compute_seconds_between_events(previous, moment, owner)
             if gap >= BREAK_SECONDS:
                 breaks.append(AxisBreak(at_x + _STEP, format_duration(gap)))
                 at_x += _BREAK
             if moment == self.moments[operation][1]:
-                at_x = max(at_x, x[self.moments[operation][0]] + _measure_label(labels[operation]))
+                at_x = max(at_x, x[self.moments[operation][0]] + _compute_label_width(labels[operation]))
             x[moment] = at_x
             while waiting and self.moments[waiting[0]][0] <= moment:
                 step = waiting.pop(0)
                 dots[step] = at_x = max(at_x + _DOT + 6, lane)
-                lane = at_x + max(self._measure_state_label(self.number[step]), 2 * _DOT + 4)
+                lane = at_x + max(self._compute_state_label_width(self.number[step]), 2 * _DOT + 4)
                 at_x += _DOT - _STEP + 6
             previous = moment
         # An indeterminate operation extends past all completed ones.
         ends = [
-            x[self.moments[at][0]] + _measure_label(labels[at])
+            x[self.moments[at][0]] + _compute_label_width(labels[at])
             for at in self.shown
             if not self._has_known_end(at)
         ]
@@ -282,7 +282,7 @@ class _LinearizationLayout:
     def _has_known_end(self, at: int) -> bool:
         return self.moments[at][1] is not None
 
-    def _seconds_between_events(
+    def _compute_seconds_between_events(
         self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]
     ) -> float:
         """Return the seconds from event `one` to event `other`, or 0 if either time is unknown.
@@ -310,8 +310,8 @@ class _LinearizationLayout:
         cut = following is not None and following not in self.shown
         return format_value(self.states[number], STATE_MAX) + (" …" if cut else "")
 
-    def _measure_state_label(self, number: int) -> float:
-        return _measure_label(self._format_state_label(number)) if self.states else 0.0
+    def _compute_state_label_width(self, number: int) -> float:
+        return _compute_label_width(self._format_state_label(number)) if self.states else 0.0
 
     def _describe_operation(self, at: int) -> str:
         one = self.operations[at]
@@ -389,5 +389,5 @@ def _row_sort_key(
     return node or "", number, f"{node} · {name}" if node else name
 
 
-def _measure_label(text: str) -> float:
+def _compute_label_width(text: str) -> float:
     return len(text) * CHARACTER_WIDTH + 2 * _PAD

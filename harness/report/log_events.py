@@ -21,22 +21,25 @@ _TERM_EVENTS = ("role", "vote", "leader")
 """The kinds of log event that include a Raft term."""
 
 
-def extract_steps(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
+def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
     """Parse the nodes' logs for protocol events, such as elections, and return them sorted by time.
 
     If there are any, the kills of nodes are added from the history.
     """
     logs = list(logs)
     ids = {
-        found[1]: log.node for log in logs for line in log.lines if (found := _match_event("started", line))
+        found[1]: log.node
+        for log in logs
+        for line in log.lines
+        if (found := _match_log_line("started", line))
     }
-    found_steps = [step for log in logs for step in _parse_log(log, ids)]
+    found_steps = [step for log in logs for step in _parse_events_from_log(log, ids)]
     if found_steps and history is not None:
-        found_steps += _extract_kill_steps(history)
+        found_steps += _extract_node_kill_events(history)
     return sorted(found_steps, key=lambda step: step.at)
 
 
-def _extract_kill_steps(history: History) -> Iterator[Step]:
+def _extract_node_kill_events(history: History) -> Iterator[Step]:
     dead: frozenset[str] = frozenset()
     for condition in list_cluster_conditions(history):
         yield from (
@@ -45,7 +48,7 @@ def _extract_kill_steps(history: History) -> Iterator[Step]:
         dead = condition.dead
 
 
-def _match_event(event: str, line: str) -> re.Match[str] | None:
+def _match_log_line(event: str, line: str) -> re.Match[str] | None:
     """Match a log line against each known system's pattern for `event`, which is a field name of
     `LogPatterns`."""
     for patterns in _PATTERNS:
@@ -55,17 +58,17 @@ def _match_event(event: str, line: str) -> re.Match[str] | None:
     return None
 
 
-def _parse_log(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
+def _parse_events_from_log(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
     role, term, vote, leader = "follower", 0, "", ""
     for at, line in zip(log.times, log.lines, strict=True):
         if at is None:
             continue
-        if found := _match_event("member", line):
+        if found := _match_log_line("member", line):
             yield Step(at, log.node, member=found[1], believes=found[2])
             continue
-        if _match_event("started", line):
+        if _match_log_line("started", line):
             role, term, vote, leader = "follower", 0, "", ""
-        elif events := [(name, match) for name in _TERM_EVENTS if (match := _match_event(name, line))]:
+        elif events := [(name, match) for name in _TERM_EVENTS if (match := _match_log_line(name, line))]:
             event, found = events[0]
             what, of_term = found.groups()
             if int(of_term) != term:  # a new term resets the vote and the leader

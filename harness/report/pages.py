@@ -54,7 +54,7 @@ def render(
 
 def write(path: Path, text: str) -> Path:
     """Write a page atomically, so that a browser never loads half of it. Raises OSError."""
-    paths.replace(path, text.encode())
+    paths.write_atomically(path, text.encode())
     return path
 
 

@@ -25,7 +25,7 @@ RULES = {
 """An explanation of each Raft invariant, for a reader who does not know Raft."""
 
 
-def build_view(
+def build_protocol_diagram_data(
     steps: Sequence[Step],
     nodes: Sequence[str],
     faults: Iterable[LabelledFault],
@@ -35,12 +35,12 @@ def build_view(
     """Return the data that `protocol.js` draws. Times are in seconds."""
     broken = _find_violation_time(steps, results, history)
     messages = steps[0].about == "message"
-    drawn = _select_steps_to_draw(steps, broken) if messages else steps
+    drawn = _select_events_to_draw(steps, broken) if messages else steps
     return {
         "nodes": nodes,
         "steps": drawn,
         "messages": _describe_traffic(steps, nodes, results) if messages else "",
-        "evidence": _list_evidence_responses(results, history),
+        "evidence": _list_responses_in_evidence(results, history),
         "faults": [
             {
                 "start": one.begin_ns / 1e9,
@@ -69,7 +69,7 @@ def _explain_violation(results: Results | None) -> str:
     return "" if evidence is None else evidence.summary
 
 
-def _select_steps_to_draw(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
+def _select_events_to_draw(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
     """Choose at most MESSAGES_MAX consecutive protocol steps for the diagram.
 
     `broken` is the time of the violation, and the steps that lead up to it are chosen. If it is None, the
@@ -91,7 +91,7 @@ def _describe_traffic(steps: Sequence[Step], nodes: Sequence[str], results: Resu
     return f"The nodes sent each other {least}{count:,} messages{each}."
 
 
-def _list_evidence_responses(results: Results | None, history: History | None) -> list[dict[str, Any]]:
+def _list_responses_in_evidence(results: Results | None, history: History | None) -> list[dict[str, Any]]:
     """Return the time and text of the last few successful responses in the evidence."""
     if results is None or history is None or (evidence := _find_first_evidence(results)) is None:
         return []

@@ -114,7 +114,9 @@ def load(directory: Path) -> Run:
             )
     warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_shortened_logs(directory)]
     logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural_sort_key(item[0])))
-    return Run(directory, test, history, results, _read_steps(directory, warnings), tuple(logs), warnings)
+    return Run(
+        directory, test, history, results, _read_protocol_trace(directory, warnings), tuple(logs), warnings
+    )
 
 
 def read_source_files(run: Run) -> Sequence[tuple[str, str]]:
@@ -168,7 +170,7 @@ def _read_history(path: Path, warnings: list[str]) -> History | None:
     return None
 
 
-def _read_steps(directory: Path, warnings: list[str]) -> Sequence[Step]:
+def _read_protocol_trace(directory: Path, warnings: list[str]) -> Sequence[Step]:
     try:
         return protocol.read(directory)
     except (OSError, StoreError, msgspec.MsgspecError) as error:

@@ -92,7 +92,7 @@ class LatencyTableRow:
 
 
 @dataclass(frozen=True, slots=True)
-class StatusInterval:
+class ObservedStatusInterval:
     """An interval during which the node `observer` kept reporting the same `status` for `target`."""
 
     observer: str
@@ -112,7 +112,7 @@ def build_operation_columns(history: History, test: TestRecord | None, nodes: Se
     start = history.time[columns.invoke] / 1e9
     completed = columns.complete >= 0
     end = np.where(completed, history.time[columns.complete] / 1e9, get_duration_seconds(history))
-    row, rows = _assign_rows(history, test, nodes)
+    row, rows = _assign_timeline_rows(history, test, nodes)
     text: list[str] = []
     hints: dict[int, str] = {}
     for place, ((invoke, complete), outcome) in enumerate(
@@ -138,7 +138,7 @@ def build_operation_columns(history: History, test: TestRecord | None, nodes: Se
     )
 
 
-def _assign_rows(
+def _assign_timeline_rows(
     history: History, test: TestRecord | None, nodes: Sequence[str]
 ) -> tuple[NDArray[np.uint16], list[str]]:
     """Assign the operations to rows of the timeline chart. Return each operation's row, and each row's node
@@ -249,7 +249,7 @@ def build_latency_table(history: History) -> list[LatencyTableRow]:
     return table
 
 
-def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list[StatusInterval]:
+def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list[ObservedStatusInterval]:
     """Return the intervals during which one node saw another with a given status, such as alive or failed.
 
     The statuses come from the history's `members` operations. Each lasts until the observing node's next such
@@ -262,7 +262,7 @@ def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list
     chosen = columns.take(columns.f == history.fs.index("members"))
     end = get_duration_seconds(history)
     held: dict[str, dict[str, tuple[str, float]]] = {}
-    bands: list[StatusInterval] = []
+    bands: list[ObservedStatusInterval] = []
     order = np.argsort(np.where(chosen.complete >= 0, chosen.complete, chosen.invoke), kind="stable").tolist()
     for i in order:
         complete = int(chosen.complete[i])
@@ -272,25 +272,25 @@ def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list
         opinions = held.setdefault(observer, {})
         for target, (status, since) in list(opinions.items()):
             if status != seen.get(target):
-                bands.append(StatusInterval(observer, target, status, since, at))
+                bands.append(ObservedStatusInterval(observer, target, status, since, at))
                 del opinions[target]
         for target, status in seen.items():
             opinions.setdefault(target, (str(status), at))
     for observer, opinions in held.items():
         bands += [
-            StatusInterval(observer, target, status, since, end)
+            ObservedStatusInterval(observer, target, status, since, end)
             for target, (status, since) in opinions.items()
         ]
-    return bands if len(nodes) <= OBSERVERS_MAX else _merge_worst_status(bands)
+    return bands if len(nodes) <= OBSERVERS_MAX else _merge_intervals_by_worst_status(bands)
 
 
 NOWHERE = "nowhere"
 
 
-def extract_datacenter_intervals(history: History) -> list[StatusInterval]:
+def extract_datacenter_intervals(history: History) -> list[ObservedStatusInterval]:
     """Return the intervals during which each node's `nearest` queries were served by one datacenter."""
-    bands: dict[tuple[str, str], StatusInterval] = {}
-    found: list[StatusInterval] = []
+    bands: dict[tuple[str, str], ObservedStatusInterval] = {}
+    found: list[ObservedStatusInterval] = []
     for asked, answered in history.pairs():
         if asked.f != "nearest" or answered is None or answered.type != "ok":
             continue
@@ -302,11 +302,11 @@ def extract_datacenter_intervals(history: History) -> list[StatusInterval]:
             continue
         if known is not None:
             found.append(replace(known, end=at))
-        bands[lane] = StatusInterval(*lane, datacenter, at, at)
+        bands[lane] = ObservedStatusInterval(*lane, datacenter, at, at)
     return [*found, *bands.values()]
 
 
-def _merge_worst_status(bands: list[StatusInterval]) -> list[StatusInterval]:
+def _merge_intervals_by_worst_status(bands: list[ObservedStatusInterval]) -> list[ObservedStatusInterval]:
     """Merge all observers' intervals into one timeline per member, with the worst status that another node
     reported."""
     changes: dict[str, dict[float, list[tuple[str, int]]]] = {}
@@ -315,7 +315,7 @@ def _merge_worst_status(bands: list[StatusInterval]) -> list[StatusInterval]:
             at = changes.setdefault(band.target, {})
             at.setdefault(band.start, []).append((band.status, 1))
             at.setdefault(band.end, []).append((band.status, -1))
-    merged: list[StatusInterval] = []
+    merged: list[ObservedStatusInterval] = []
     for target, moments in changes.items():
         held = dict.fromkeys(_WORST, 0)
         worst, since = "", 0.0
@@ -327,7 +327,7 @@ def _merge_worst_status(bands: list[StatusInterval]) -> list[StatusInterval]:
             )
             if now != worst:
                 if worst:
-                    merged.append(StatusInterval("any node", target, worst, since, moment))
+                    merged.append(ObservedStatusInterval("any node", target, worst, since, moment))
                 worst, since = now, moment
     return merged
 

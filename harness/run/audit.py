@@ -56,7 +56,7 @@ class FaultVerifier:
         """The lasting kinds of fault under which any link may lose a probe."""
         self._checks = 0
 
-    async def calibrate(self) -> None:
+    async def find_working_links(self) -> None:
         """Send test packets over the links between nodes, and remember which links deliver them.
 
         Only those links can be verified later. Call it before the first network fault.
@@ -75,7 +75,7 @@ class FaultVerifier:
             f"UDP probes did not cross {_describe_links(silent)} before any fault" if silent else ""
         )
 
-    async def verify(self, f: str, value: Mapping[str, Any]) -> str:
+    async def verify_fault(self, f: str, value: Mapping[str, Any]) -> str:
         """Verify that the nemesis operation `f`, such as "start-partition", had the effect that `value`
         describes.
 
@@ -88,7 +88,7 @@ class FaultVerifier:
             self._degrading.discard(kind.name)
         if kind.name not in KINDS:
             return ""
-        await self._verify_processes(kind, starts, value.get("nodes", ()))
+        await self._verify_process_states(kind, starts, value.get("nodes", ()))
         await self._verify_clocks(value.get("clocks", {}))
         if not kind.affects_only_links:
             return ""
@@ -99,7 +99,7 @@ class FaultVerifier:
             await self._verify_traffic_shaping(value)
         return self._unverified if starts else ""
 
-    async def _verify_processes(self, kind: FaultKind, starts: bool, nodes: Collection[str]) -> None:
+    async def _verify_process_states(self, kind: FaultKind, starts: bool, nodes: Collection[str]) -> None:
         cluster = self._cluster
         for node in nodes:
             if kind.kills and starts and cluster.running(node):

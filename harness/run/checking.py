@@ -145,7 +145,7 @@ def write_results_and_report(directory: Path, results: Results) -> Results:
     return results
 
 
-def is_unknown_from_unresponsive_nodes(results: Results) -> bool:
+def is_unknown_due_to_unresponsive_nodes(results: Results) -> bool:
     """Return whether the outcome is unknown only because the nodes had stopped responding."""
     return (
         results.outcome == "unknown"
@@ -158,12 +158,12 @@ def _add_problem_after_checking(results: Results, message: str) -> None:
     """Add a problem of the harness that occurred after the checkers had finished."""
     problem = ProblemRecord(kind="harness", message=message)
     results.problems.append(problem)
-    outcome = pick_most_severe([results.outcome, _BY_PROBLEM[problem.kind]])
+    outcome = pick_most_severe_outcome([results.outcome, _BY_PROBLEM[problem.kind]])
     if outcome != results.outcome:
         results.outcome, results.summary = outcome, message
 
 
-def pick_most_severe(outcomes: Iterable[Outcome]) -> Outcome:
+def pick_most_severe_outcome(outcomes: Iterable[Outcome]) -> Outcome:
     """Return the most severe outcome, or `unknown` if there is none."""
     return min(outcomes, key=WEIGHT.index, default="unknown")
 

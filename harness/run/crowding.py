@@ -35,10 +35,10 @@ class CpuLoadMonitor:
         self._has_saturated_wait = False
         self._waits_left = EXTRA_WAITS
 
-    def begin_measuring_wait(self) -> None:
+    def start_measuring_load(self) -> None:
         self._sample, self._waits_left = load.sample_cpu_counters(), EXTRA_WAITS
 
-    def should_wait_again(self) -> bool:
+    def should_extend_timeout(self) -> bool:
         """Return whether to retry a wait that has just timed out.
 
         A wait is retried if the CPUs were saturated while it lasted, at most EXTRA_WAITS times.

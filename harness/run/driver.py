@@ -43,7 +43,7 @@ class Driver:
         self.phase = phase
         self._on_phase(phase)
 
-    async def drive(
+    async def run_generator(
         self,
         source: Source,
         *,
@@ -77,5 +77,5 @@ class Driver:
         """Wait until `time_ns` without starting operations. A replay uses this to reproduce the original
         run's pauses.
         """
-        if (left_ns := time_ns - self.now()) > 0 and not self.problems.has("interrupted"):
-            await self.drive(gen.nemesis(gen.sleep(left_ns / 1e9)), await_clients=False)
+        if (left_ns := time_ns - self.now()) > 0 and not self.problems.has_kind("interrupted"):
+            await self.run_generator(gen.nemesis(gen.sleep(left_ns / 1e9)), await_clients=False)

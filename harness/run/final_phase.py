@@ -16,7 +16,7 @@ FINAL_TIMEOUT = 30.0
 """Seconds that the final operations may take together."""
 
 
-async def run(test: Test, cluster: Cluster, driver: Driver) -> None:
+async def run_final_phase(test: Test, cluster: Cluster, driver: Driver) -> None:
     """Perform the workload's final operations, such as final reads, on every running node."""
     driver.begin_phase("final")
     running = {node for node in test.nodes if cluster.running(node)}
@@ -27,13 +27,13 @@ async def run(test: Test, cluster: Cluster, driver: Driver) -> None:
 
 
 async def _run_final_operations(test: Test, driver: Driver, source: Source) -> None:
-    unserved = driver.problems.has("recovery")
+    unserved = driver.problems.has_kind("recovery")
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
     deadline = driver.now() + gen.nanoseconds(seconds)
-    outcomes = LastOutcomeTracker()
+    outcomes = LastCompletionTracker()
     # A read of all data may take seconds. If it were restarted each second, it might never finish.
-    await driver.drive(source, deadline=deadline, stop_when=outcomes.record_completion, patient=True)
+    await driver.run_generator(source, deadline=deadline, stop_when=outcomes.record_completion, patient=True)
     failures = outcomes.describe_failures(seconds)
     if failures is not None and not unserved and driver.now() >= deadline:
         # Checkers see only the nodes that answered, and would call the whole cluster valid.
@@ -76,7 +76,7 @@ def _limit_rate(test: Test, source: Source) -> Generator:
     return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
 
 
-class LastOutcomeTracker:
+class LastCompletionTracker:
     """A record of the most recently completed operation on each node."""
 
     def __init__(self) -> None:

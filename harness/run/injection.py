@@ -28,7 +28,7 @@ from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 
 
-class Injector:
+class FaultInjector:
     """The component that injects a run's faults, verifies them, and tracks which kinds have taken effect."""
 
     def __init__(
@@ -48,13 +48,13 @@ class Injector:
         self._began = 0.0
         self._repeating: asyncio.Task[None] | None = None
 
-    async def calibrate_verifier(self) -> None:
+    async def find_verifiable_links(self) -> None:
         """Find out which links deliver test packets, so that network faults can be verified later.
 
         Call it before the first operation. It does nothing if the run has no network faults.
         """
         if any(KINDS[name].affects_only_links for name in self._package.kinds & KINDS.keys()):
-            await self._audit.calibrate()
+            await self._audit.find_working_links()
 
     async def inject(self, operation: Operation, timeout: float) -> Any:
         """Perform a nemesis operation, verify its effect, and return the value for its completion event.
@@ -67,7 +67,7 @@ class Injector:
             async with asyncio.timeout(timeout) as limit:
                 value = await self._package.nemesis.invoke(self._environment, operation)
                 if is_fault(operation.f) and isinstance(value, dict):
-                    value = {**value, **await self._verify_and_annotate(operation.f, value)}
+                    value = {**value, **await self._verify_fault_and_build_event_fields(operation.f, value)}
         except TimeoutError as error:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
                 raise InjectionError(str(error) or "one of its steps timed out") from error
@@ -80,7 +80,7 @@ class Injector:
                 return {**value, "leaders": changes}
         return value
 
-    async def _verify_and_annotate(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
+    async def _verify_fault_and_build_event_fields(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
         """Verify that a nemesis operation took effect, and return extra fields for its history event.
 
         The fields list the nodes that were restarted, the leader lookups that were made, and what could not
@@ -93,10 +93,12 @@ class Injector:
             started -= {*value.get("nodes", ())}
         acted = asyncio.get_running_loop().time()
         try:
-            unverified = await self._audit.verify(f, value)
+            unverified = await self._audit.verify_fault(f, value)
         except InjectionError as error:
             self._environment.plans[:] = [(self._began if "deposed" in value else acted, f, value)]
-            raise PartialInjectionError(str(error), self._describe_progress()) from error
+            raise PartialInjectionError(
+                str(error), self._collect_replay_data_for_current_operation()
+            ) from error
         observed = {
             "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
             "lookups": self._environment.lookups.drain_recorded_lookups(),
@@ -112,9 +114,9 @@ class Injector:
         """Return the nemesis operation in progress, or None. Its value describes what it has done so far."""
         if len(self._events) % 2 == 0:
             return None
-        return Operation(self._events[-1].f, self._describe_progress())
+        return Operation(self._events[-1].f, self._collect_replay_data_for_current_operation())
 
-    def _describe_progress(self) -> dict[str, Any]:
+    def _collect_replay_data_for_current_operation(self) -> dict[str, Any]:
         """Return what a replay needs in order to repeat the nemesis operation that is in progress.
 
         That is the steps which the operation has planned, and the queries for the leader which it has made.

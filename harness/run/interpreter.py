@@ -214,7 +214,7 @@ class Interpreter:
         if self._deadline is not None:
             self._deadline += nanoseconds
 
-    def fail(self, error: BaseException) -> None:
+    def abort_with_error(self, error: BaseException) -> None:
         """Make the current call of `run` raise `error`."""
         self._ending = True
         if self._finished is not None and not self._finished.done():
@@ -265,7 +265,7 @@ class Interpreter:
                     self._schedule_dispatch()
                     return
         except Exception as error:  # from the generator or the recorder; `run` raises it
-            self.fail(error)
+            self.abort_with_error(error)
 
     def _schedule_dispatch(self) -> None:
         if not self._pump_soon:
@@ -306,9 +306,9 @@ class Interpreter:
         if operation.kind == "log":
             _log.info("%s", operation.value)
         seconds = operation.value / 1e9 if operation.kind == "sleep" else 0.0
-        self._sleeps[thread] = self._loop.call_later(seconds, self._end_sleep, thread)
+        self._sleeps[thread] = self._loop.call_later(seconds, self._end_sleep_operation, thread)
 
-    def _end_sleep(self, thread: Thread) -> None:
+    def _end_sleep_operation(self, thread: Thread) -> None:
         """End the `sleep` or `log` operation of a thread, and mark the thread as free."""
         self._sleeps.pop(thread).cancel()
         self._context = self._context.freed(thread)
@@ -338,7 +338,7 @@ class Interpreter:
             if self._stop_when is not None and self._stop_when(event) and not self._ending:
                 self._start_draining()
         except Exception as failure:  # as in `_dispatch_due_operations`
-            self.fail(failure)
+            self.abort_with_error(failure)
         self._on_thread_freed()
         return event
 
@@ -354,7 +354,7 @@ class Interpreter:
         self._ending = True
         self._cancel_timer()
         for thread in list(self._sleeps):
-            self._end_sleep(thread)
+            self._end_sleep_operation(thread)
         self._finish_run_if_idle()
 
     def _finish_run_if_idle(self) -> None:
@@ -385,7 +385,7 @@ class Interpreter:
                     NEMESIS, operation, await self._perform_nemesis_operation(operation)
                 )
         except Exception as failure:  # a worker must not die silently; `run` raises this
-            self.fail(failure)
+            self.abort_with_error(failure)
 
     async def _run_client_worker(self, thread: int) -> None:
         """Perform one client thread's operations, one after another.
@@ -419,7 +419,7 @@ class Interpreter:
                 if overdue:
                     return
         except Exception as failure:  # as above
-            self.fail(failure)
+            self.abort_with_error(failure)
         finally:
             if overdue_timer is not None:
                 overdue_timer.cancel()

@@ -113,7 +113,7 @@ async def run(
     cannot be written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C later. The
     world is shut down in any case.
     """
-    return await _Run(test, world, directory, observer, followers, inspect, crowding).run()
+    return await _RunState(test, world, directory, observer, followers, inspect, crowding).run()
 
 
 def run_synchronously(
@@ -137,7 +137,7 @@ def run_synchronously(
         return (Problem("harness", f"{type(error).__name__}: {error}"),)
 
 
-class _Run:
+class _RunState:
     """The state of one run."""
 
     def __init__(
@@ -175,7 +175,7 @@ class _Run:
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        self.problems.add_never_successful_operations(recorder.counts, self.errors)
+        self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
         return Result(recorder.counts, tuple(self.problems), recorder.now() / 1e9)
 
     async def _run_on_cluster(self, recorder: Recorder) -> None:
@@ -258,7 +258,7 @@ class _Run:
         try:
             await self.starting
         except asyncio.CancelledError:
-            if self.problems.has("violation"):
+            if self.problems.has_kind("violation"):
                 raise StoppedAtViolation from None
             self.starting.cancel()
             raise
@@ -273,7 +273,7 @@ class _Run:
         except (Refused, Indeterminate, OSError):  # includes TimeoutError
             return
         except Exception as bug:  # a bug in the adapter
-            self.problems.add_bug(f"asking {system.name} for its version: {describe_exception(bug)}")
+            self.problems.add_harness_bug(f"asking {system.name} for its version: {describe_exception(bug)}")
             return
         if version:
             with suppress(StoreError):  # writing the history reports a full disk
@@ -297,13 +297,13 @@ class _Run:
     def _on_violation(self, what: str) -> None:
         self.problems.add("violation", what)
         if self.phases is not None:
-            self.phases.driver.interpreter.fail(StoppedAtViolation())
+            self.phases.driver.interpreter.abort_with_error(StoppedAtViolation())
         elif self.starting is not None:
             self.starting.cancel()
 
     def _on_history_write_error(self, error: UnwritableHistory) -> None:
         if self.phases is not None:
-            self.phases.driver.interpreter.fail(error)
+            self.phases.driver.interpreter.abort_with_error(error)
 
     def _record_node_exit(self, cluster: Cluster, exit_: Exit, recorder: Recorder) -> None:
         self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
@@ -319,7 +319,7 @@ class _Run:
             if self.inspection is not None:
                 self.inspection.cancel()
                 return
-            if self.phases is None or self.problems.has("interrupted"):
+            if self.phases is None or self.problems.has_kind("interrupted"):
                 task.cancel()
                 return
             self.observer.phase("stopping")

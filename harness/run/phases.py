@@ -11,7 +11,7 @@ from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import final_phase, replicas
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.run.injection import Injector
+from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
@@ -61,19 +61,19 @@ class Phases:
             node=test.node,
             open_client=lambda node: test.workload.open(test, cluster, node),
             nemesis=self._perform_nemesis_operation,
-            on_bug=problems.add_bug,
+            on_bug=problems.add_harness_bug,
             on_injection_failure=self._stop_on_failed_injection,
         )
         self.driver = Driver(interpreter, recorder, problems, on_phase)
         environment = Environment(
             cluster, test.system, test.options, test.random("nemesis"), lookups=LeaderLookups(recorder.now)
         )
-        self.injector = Injector(test.nemesis, environment, recorder.now, problems.add_bug)
+        self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
 
     async def run(self) -> None:
         """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory."""
         script, recorder = self.test.script, self.driver.recorder
-        await self.injector.calibrate_verifier()
+        await self.injector.find_verifiable_links()
         recorder.reset_clock()
         self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:
@@ -82,7 +82,7 @@ class Phases:
             begun = self.injector.get_unfinished_operation()
             self.injector.close()
             await self.driver.interpreter.close()
-            if self.problems.has("violation") and begun is not None:
+            if self.problems.has_kind("violation") and begun is not None:
                 recorder.record("info", NEMESIS, begun.f, None, begun.value, "ended by a violation", None)
 
     def on_event(self, event: Op) -> None:
@@ -105,20 +105,20 @@ class Phases:
             await self._heal_all_faults()
         for attempt in range(REDRAWS):
             for kind in self.injector.list_ineffective_fault_kinds():
-                if clients is not None and not (problems.has("interrupted") or problems.is_fatal()):
-                    clients = await self._inject_extra_faults(clients, kind, attempt)
+                if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
+                    clients = await self._inject_fallback_faults(clients, kind, attempt)
         # Fewer than three servers have no minority to leave out.
         has_core = test.nemesis.core is not None and (script is not None or test.options.servers >= 3)
         if clients is not None and has_core and not problems.is_fatal():
-            clients = await self._recover_with_nodes_down(clients)
+            clients = await self._check_recovery_with_nodes_down(clients)
         if clients is not None and not problems.is_fatal():
             await self._run_recovery_phase(clients)
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
         if not problems.is_fatal() and (script is None or script.final):
-            await final_phase.run(test, self.cluster, self.driver)
+            await final_phase.run_final_phase(test, self.cluster, self.driver)
             if isinstance(test.system, Replicated) and not problems.is_fatal():
-                await self.driver.drive(gen.nemesis(Operation(COMPARE)))
+                await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
 
     async def _run_main_phase(self) -> Generator | None:
         """Run the clients and the nemesis together. Return a generator of the clients' remaining work."""
@@ -129,19 +129,19 @@ class Phases:
             paced = gen.keyed("clients", gen.stagger(1 / test.rate, test.workload.generator(test)))
             script = Script(paced, test.nemesis.generator, final=True)
         clients, nemesis = gen.clients(script.operations), gen.nemesis(script.faults)
-        left = await self.driver.drive(
+        left = await self.driver.run_generator(
             gen.any_of(clients, nemesis),
             deadline=gen.nanoseconds(test.time_limit),
             await_clients=test.script is None,
         )
-        stopped = self.problems.has("interrupted") or self.problems.is_fatal()
+        stopped = self.problems.has_kind("interrupted") or self.problems.is_fatal()
         if left is not None and test.script is not None and not stopped:
             # A fault that began in time may have taken effect later, after waiting for a leader.
-            await self.driver.drive(gen.nemesis(left), await_clients=not test.script.healed_ns)
+            await self.driver.run_generator(gen.nemesis(left), await_clients=not test.script.healed_ns)
             await self.driver.idle_until(test.script.healed_ns)
         return None if left is None else gen.clients(left)
 
-    async def _inject_extra_faults(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
+    async def _inject_fallback_faults(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
         """Inject and then heal extra faults of type `kind`, because no scheduled one has taken effect.
 
         The clients keep running meanwhile. Return the generator of their remaining operations.
@@ -149,7 +149,7 @@ class Phases:
         self.driver.begin_phase("redraw")
         spare, now = self.test.nemesis.spare[kind], self.driver.now()
         try:
-            left = await self.driver.drive(
+            left = await self.driver.run_generator(
                 gen.any_of(clients, gen.nemesis(spare.draw(attempt, now))),
                 deadline=now + gen.nanoseconds(spare.seconds),
                 await_clients=False,
@@ -163,24 +163,24 @@ class Phases:
 
         A failed step or a first Ctrl-C does not stop the healing. Only cancellation does.
         """
-        if self.problems.has("violation"):
+        if self.problems.has_kind("violation"):
             return
         self.driver.begin_phase("heal")
         self.healing = True
         try:
             # Do not wait for the clients: their responses may depend on the heal.
             undo = gen.nemesis(self.test.nemesis.final_generator)
-            await self.driver.drive(undo, await_clients=False)
+            await self.driver.run_generator(undo, await_clients=False)
         finally:
             self.healing = False
 
-    async def _recover_with_nodes_down(self, clients: Generator) -> Generator | None:
+    async def _check_recovery_with_nodes_down(self, clients: Generator) -> Generator | None:
         """Check that the cluster recovers while some of its nodes are kept down, and then bring those nodes
         back."""
         self.driver.begin_phase("core")
         self.reducing = True
         try:
-            await self.driver.drive(gen.nemesis(self.test.nemesis.core), await_clients=False)
+            await self.driver.run_generator(gen.nemesis(self.test.nemesis.core), await_clients=False)
         finally:
             self.reducing = False
         left = None if self.problems.is_fatal() else await self._run_recovery_phase(clients)
@@ -211,14 +211,16 @@ class Phases:
         assert isinstance(system, Replicated)
         bound = system.recovery_bound(options)
         if self.crowding is not None:
-            self.crowding.begin_measuring_wait()
+            self.crowding.start_measuring_load()
         waited = 0.0
         while True:
             value = await replicas.compare_replicas(
-                system, self.cluster, options, bound, self.problems.add_bug
+                system, self.cluster, options, bound, self.problems.add_harness_bug
             )
             waited = value["waited"] = round(waited + value["waited"], 3)
-            if not (value["differences"] and self.crowding is not None and self.crowding.should_wait_again()):
+            if not (
+                value["differences"] and self.crowding is not None and self.crowding.should_extend_timeout()
+            ):
                 return value
 
     def _stop_on_failed_injection(self, message: str) -> None:

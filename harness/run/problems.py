@@ -62,7 +62,7 @@ class Problems:
     def add(self, kind: ProblemKind, message: str, at: float | None = None) -> None:
         self._problems.append(Problem(kind, message, at))
 
-    def add_bug(self, message: str) -> None:
+    def add_harness_bug(self, message: str) -> None:
         """Record a bug in a client, adapter or nemesis as a problem.
 
         Repeats of the same bug are ignored, because a client may hit one bug a thousand times.
@@ -72,7 +72,7 @@ class Problems:
             self._bugs.add(signature)
             self.add("harness", message)
 
-    def add_never_successful_operations(
+    def report_operations_that_never_succeeded(
         self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]
     ) -> None:
         """Add a problem for each type of operation, such as "read", that never succeeded during the run.
@@ -80,17 +80,17 @@ class Problems:
         `counts` maps each type to its numbers of "invoke", "ok" and other events. `errors` maps each type to
         its last error.
         """
-        if not counts and not self.has("setup"):
+        if not counts and not self.has_kind("setup"):
             self.add("no-success", "no operation was attempted")
         for f, count in counts.items():
             if not count["ok"] and errors.get(f) != UNSUPPORTED:
                 last = f"; the last: {errors[f]}" if f in errors else ""
                 self.add("no-success", f"none of {count['invoke']} {f} operations succeeded{last}")
 
-    def has(self, *kinds: ProblemKind) -> bool:
+    def has_kind(self, *kinds: ProblemKind) -> bool:
         return any(problem.kind in kinds for problem in self._problems)
 
     def is_fatal(self) -> bool:
         """Return whether the run should stop: a violation was found, a fault injection failed, or the harness
         hit an error."""
-        return self.has("injection", "harness", "violation")
+        return self.has_kind("injection", "harness", "violation")

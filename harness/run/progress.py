@@ -115,7 +115,7 @@ class Progress:
         return self.render_status()
 
     @contextmanager
-    def show(self) -> Iterator[None]:
+    def show_status_line(self) -> Iterator[None]:
         """Draw the live status line within a block, if the output is a terminal."""
         if not self._console.is_terminal:
             yield
@@ -140,7 +140,7 @@ def _show_live_display(live: Live) -> Iterator[None]:
 
 
 @contextmanager
-def show_compilation(name: str, file: TextIO) -> Iterator[None]:
+def show_compilation_progress(name: str, file: TextIO) -> Iterator[None]:
     """Within the `with` block, show the progress of Numba's compilation whenever a checker has to wait for
     it.
     """

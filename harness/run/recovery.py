@@ -47,7 +47,7 @@ class Recovery:
         """Run the clients until the system has recovered. Return a generator of their remaining work."""
         self.driver.begin_phase("recovery")
         if self.crowding is not None:
-            self.crowding.begin_measuring_wait()
+            self.crowding.start_measuring_load()
         settling = asyncio.create_task(self._await_system_settled())
         try:
             return await self._await_recovery(settling, clients)
@@ -65,7 +65,9 @@ class Recovery:
         test = self.test
         healed = self.driver.now()
         lasting = (
-            0 if self.problems.has("interrupted") else gen.nanoseconds(test.workload.recovery_seconds(test))
+            0
+            if self.problems.has_kind("interrupted")
+            else gen.nanoseconds(test.workload.recovery_seconds(test))
         )
         silent = {test.node(thread) for thread in range(test.concurrency)} - self.left_out
 
@@ -100,11 +102,13 @@ class Recovery:
                 silent.discard(event.node)
             return has_recovered(event)
 
-        async def probe_silent_nodes() -> None:
+        async def probe_unrecovered_nodes() -> None:
             """Repeat the workload's probe on each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
-            paced = gen.stagger(1 / test.rate, gen.on_threads(self._make_thread_filter(silent), one))
-            await self.driver.drive(paced, deadline=deadline, stop_when=has_recovered_after_probe)
+            paced = gen.stagger(
+                1 / test.rate, gen.on_threads(self._make_filter_for_threads_on_nodes(silent), one)
+            )
+            await self.driver.run_generator(paced, deadline=deadline, stop_when=has_recovered_after_probe)
 
         quiet = (
             test.script is None
@@ -112,18 +116,18 @@ class Recovery:
             and test.random("quiet").random() < QUIET
         )
         if quiet and silent:
-            await probe_silent_nodes()
+            await probe_unrecovered_nodes()
             # Leave a gap after the last response, so that a replay by timestamps gets the same order.
             await asyncio.sleep(0.001)
             free = self.driver.now()
             if not silent:
                 deadline = max(deadline, free + lasting)
-        left = await self.driver.drive(clients, deadline=deadline, stop_when=has_recovered)
+        left = await self.driver.run_generator(clients, deadline=deadline, stop_when=has_recovered)
         promised = healed + gen.nanoseconds(test.system.recovery_bound(test.options))
         unasked = any(answered.get(node, 0) < promised for node in silent)
         if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
             if unasked or not script.healed_ns:
-                await probe_silent_nodes()  # the script has ended, but the recovery is still undecided
+                await probe_unrecovered_nodes()  # the script has ended, but the recovery is still undecided
             else:
                 await self.driver.idle_until(deadline)
         if left is None or self.problems.is_fatal():
@@ -131,24 +135,24 @@ class Recovery:
         if (
             unasked
             and script is None
-            and not self.problems.has("interrupted")
+            and not self.problems.has_kind("interrupted")
             and self.driver.now() >= deadline
         ):
             # The workload may have spent all its operations on other nodes, which is no fault of this one.
             expired, deadline = deadline, self.driver.now() + gen.nanoseconds(test.operation_timeout)
-            await probe_silent_nodes()
+            await probe_unrecovered_nodes()
             deadline = expired
         if not settling.done():  # the clients' generator is exhausted
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
         is_late = False
-        while (silent or not settling.done()) and self._should_wait_again(deadline):
+        while (silent or not settling.done()) and self._should_extend_timeout(deadline):
             is_late, deadline = True, self.driver.now() + gen.nanoseconds(bound)
             if silent:
-                await probe_silent_nodes()
+                await probe_unrecovered_nodes()
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
         if is_late and not silent and settling.done():
             self.problems.add("crowded", CROWDED)
-        if not self.problems.has("interrupted") and self.driver.now() >= deadline:
+        if not self.problems.has_kind("interrupted") and self.driver.now() >= deadline:
             if silent:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
                 if self.driver.last_success_ns < healed:
@@ -158,12 +162,12 @@ class Recovery:
                 self._add_recovery_problem(f"{test.system.name} did not settle", healed)
         return gen.clients(left)
 
-    def _should_wait_again(self, deadline: int) -> bool:
-        has_timed_out = self.driver.now() >= deadline and not self.problems.has("interrupted")
+    def _should_extend_timeout(self, deadline: int) -> bool:
+        has_timed_out = self.driver.now() >= deadline and not self.problems.has_kind("interrupted")
         if self.crowding is None or not has_timed_out:
             return False
         has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
-        return not has_crashed and self.crowding.should_wait_again()
+        return not has_crashed and self.crowding.should_extend_timeout()
 
     def _add_recovery_problem(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9
@@ -184,12 +188,12 @@ class Recovery:
             except (Refused, Indeterminate, OSError):  # includes TimeoutError
                 pass
             except Exception as bug:  # a bug in the adapter
-                self.problems.add_bug(
+                self.problems.add_harness_bug(
                     f"asking whether {self.test.system.name} has settled: {describe_exception(bug)}"
                 )
                 break
             await asyncio.sleep(_POLL_SECONDS)
         return self.driver.now()
 
-    def _make_thread_filter(self, nodes: Set[str]) -> Callable[[Thread], bool]:
+    def _make_filter_for_threads_on_nodes(self, nodes: Set[str]) -> Callable[[Thread], bool]:
         return lambda thread: isinstance(thread, int) and self.test.node(thread) in nodes

@@ -32,7 +32,7 @@ async def start_system(test: Test, cluster: Cluster) -> None:
         await _install_and_start_cluster(system, cluster, options)
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
-    await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node(test, cluster, node, began))
+    await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node_readiness(test, cluster, node, began))
 
 
 async def _install_and_start_cluster(system: System, cluster: Cluster, options: Options) -> None:
@@ -60,7 +60,7 @@ async def _call_adapter(system: System, step: str, *given: object) -> None:
         raise SetupError(f"the system's `{step}` failed: {describe_exception(error)}") from error
 
 
-async def _probe_node(test: Test, cluster: Cluster, node: str, began: float) -> str:
+async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: float) -> str:
     """Send the workload's probe operation to the node, and return "" if the node is serving requests.
 
     Otherwise the client's error propagates, and the caller, `await_nodes`, tries again.

@@ -103,9 +103,9 @@ def _are_all_lists_of_length(values: Any, length: int) -> bool:
     return isinstance(values, list | tuple) and all(_is_list_of_length(one, length) for one in values)
 
 
-def format_pytest(scenario: Scenario) -> str:
+def format_as_pytest_test(scenario: Scenario) -> str:
     """Return the source of a pytest test that fails until the scenario's bug is fixed."""
-    name = _to_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
+    name = _to_python_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []
     defaults = Scenario(workload="", time_limit=0.0)
     for name_of_field, value in msgspec.to_builtins(scenario).items():
@@ -129,7 +129,7 @@ def format_pytest(scenario: Scenario) -> str:
     )
 
 
-def _to_identifier(text: str) -> str:
+def _to_python_identifier(text: str) -> str:
     """Convert the text to lowercase words joined by underscores, for use at the end of a Python identifier.
 
     Characters that an identifier cannot contain, such as "²", are treated as spaces.

@@ -47,10 +47,10 @@ def replay(
     with store.hold_run_lock(directory):
         results = _run_and_check(scenario, world_name, test, world, directory, trusted)
     index.refresh(directory.parents[1], sys.stderr)
-    return directory, results, [*notes, compare_with_recorded(scenario, results)]
+    return directory, results, [*notes, describe_replay_outcome(scenario, results)]
 
 
-def compare_with_recorded(scenario: Scenario, results: Results) -> str:
+def describe_replay_outcome(scenario: Scenario, results: Results) -> str:
     """Return a sentence that compares the results of a replay with the failure that the scenario records."""
     recorded, shown = scenario.failure, compute_failure_signature(results, scenario.safety_only)
     if recorded is None:

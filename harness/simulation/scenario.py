@@ -27,7 +27,7 @@ from splitbrain.harness.assembly import (
     build_in_process_checkers,
     build_test,
     new_test_record,
-    probe_capabilities,
+    probe_world_capabilities,
 )
 from splitbrain.harness.faults import values as fault_values
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
@@ -37,7 +37,7 @@ from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
-from splitbrain.harness.run.checking import is_unknown_from_unresponsive_nodes, judge
+from splitbrain.harness.run.checking import is_unknown_due_to_unresponsive_nodes, judge
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.functions import FUNCTIONS
@@ -165,7 +165,9 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return msgspec.structs.replace(
             new_test_record(spec),
             name=f"{make_file_stem(self.workload)}-scenario",
-            **({} if world == "sim" else probe_capabilities(registry.create_world(world), self.nemesis)),
+            **(
+                {} if world == "sim" else probe_world_capabilities(registry.create_world(world), self.nemesis)
+            ),
         )
 
     def test(self, world: str = "sim") -> Test:
@@ -317,7 +319,7 @@ def encode(scenario: Scenario) -> bytes:
 
 def write(scenario: Scenario, path: Path) -> None:
     """Write the scenario to a file atomically. Raises OSError."""
-    paths.replace(path, encode(scenario))
+    paths.write_atomically(path, encode(scenario))
 
 
 def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> None:
@@ -326,7 +328,7 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
     `world` is the world that the user chose, or None to use the one that the scenario names. Also raises
     `registry.UnknownName`.
     """
-    trust.check_run(path, scenario, scenario.workload, None if world else scenario.world)
+    trust.check_run_is_allowed(path, scenario, scenario.workload, None if world else scenario.world)
     operations = getattr(registry.create_system(scenario.system), "operations", ())
     for fault in scenario.faults:
         if fault.f == MAINTENANCE.start and operations:
@@ -346,7 +348,7 @@ def suggest_trust_flag(path: Path, scenario: Scenario | None = None) -> list[str
     Use it only for a scenario that the user has just made. If `scenario` is None, it is read from `path`.
     """
     try:
-        return trust.compute_trust_flag(lambda: check_trust(scenario or read(path), path))
+        return trust.list_trust_flag_if_required(lambda: check_trust(scenario or read(path), path))
     except (BrokenScenario, OSError):
         return []
 
@@ -465,7 +467,9 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
     results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
     shown = compute_failure_signature(results, test.nemesis.safety_only)
-    return RunResult(results, shown, record_scenario(record, test, history, phases, world, shown), history)
+    return RunResult(
+        results, shown, build_scenario_from_run(record, test, history, phases, world, shown), history
+    )
 
 
 def compute_failure_signature(results: Results, safety_only: bool = False) -> str | None:
@@ -474,7 +478,7 @@ def compute_failure_signature(results: Results, safety_only: bool = False) -> st
     `safety_only` means that the system need not recover from the run's faults. Unanswered final reads are
     then not a failure.
     """
-    if results.outcome == "valid" or (safety_only and is_unknown_from_unresponsive_nodes(results)):
+    if results.outcome == "valid" or (safety_only and is_unknown_due_to_unresponsive_nodes(results)):
         return None
     if results.outcome == "invalid":
         for problem in results.problems:
@@ -489,7 +493,7 @@ def compute_failure_signature(results: Results, safety_only: bool = False) -> st
     return results.outcome
 
 
-def record_scenario(
+def build_scenario_from_run(
     record: TestRecord, test: Test, history: History, phases: PhaseRecorder, world: World, shown: str | None
 ) -> Scenario:
     """Build a scenario that repeats the operations and faults of a finished run.
@@ -533,4 +537,4 @@ def record_scenario(
 Played = RunResult
 Simulated = SimulatedRun
 shown_by = compute_failure_signature
-spell_out = record_scenario
+spell_out = build_scenario_from_run

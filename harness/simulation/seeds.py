@@ -99,7 +99,7 @@ def run_seed(plan: Plan, workload: str, seed: int) -> SeedResult:
     return run_seed_with_history(plan, workload, seed).result
 
 
-class SeedRun(NamedTuple):
+class SeedResultWithHistory(NamedTuple):
     """A seed's result, together with the run's history and verdicts."""
 
     result: SeedResult
@@ -107,7 +107,7 @@ class SeedRun(NamedTuple):
     """None if the simulator raised an exception."""
 
 
-def run_seed_with_history(plan: Plan, workload: str, seed: int) -> SeedRun:
+def run_seed_with_history(plan: Plan, workload: str, seed: int) -> SeedResultWithHistory:
     """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:
@@ -115,7 +115,9 @@ def run_seed_with_history(plan: Plan, workload: str, seed: int) -> SeedRun:
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
-        return SeedRun(_make_crash_result(workload, seed, failure, summary, time.monotonic() - began), None)
+        return SeedResultWithHistory(
+            _make_crash_result(workload, seed, failure, summary, time.monotonic() - began), None
+        )
     result = SeedResult(
         workload,
         seed,
@@ -128,7 +130,7 @@ def run_seed_with_history(plan: Plan, workload: str, seed: int) -> SeedRun:
         played.seconds,
         time.monotonic() - began,
     )
-    return SeedRun(result, played)
+    return SeedResultWithHistory(result, played)
 
 
 def make_dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:

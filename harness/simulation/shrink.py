@@ -104,7 +104,7 @@ class Shrinker:
             return None
         return played if played.reason == self.played.reason else None
 
-    def try_change(self, **fields: Any) -> bool:
+    def try_replacing_fields(self, **fields: Any) -> bool:
         """Run a copy of the best scenario with these fields replaced.
 
         If the copy fails for the same reason, make it the new `best` and return True.
@@ -123,10 +123,10 @@ class Shrinker:
             for entropy in self.entropies
         )
 
-    def try_change_with_reseeding(self, **fields: Any) -> bool:
+    def try_replacing_fields_with_reseeding(self, **fields: Any) -> bool:
         """Try the best scenario with these fields replaced by smaller values. Return whether it still fails.
 
-        Unlike `try_change`, this also retries with other random seeds.
+        Unlike `try_replacing_fields`, this also retries with other random seeds.
         """
         return self.try_candidate_with_reseeding(msgspec.structs.replace(self.best, **fields))
 
@@ -201,7 +201,7 @@ def _drop_steps_after_evidence(state: Shrinker) -> None:
     if played.evidence is not None and played.evidence.operations:
         last_ns = played.history.ops[max(played.evidence.operations)].time
     end = last_ns / 1e9
-    state.try_change(
+    state.try_replacing_fields(
         operations=[one for one in state.best.operations if one.at <= end],
         faults=[one for one in state.best.faults if one.at <= end],
         lookups=[one for one in state.best.lookups if one.at <= end],
@@ -212,7 +212,9 @@ def _drop_steps_after_evidence(state: Shrinker) -> None:
 def _drop_keys_outside_evidence(state: Shrinker) -> None:
     evidence = state.played.evidence
     if evidence is not None and evidence.key is not None:
-        state.try_change(operations=[one for one in state.best.operations if one.key in (evidence.key, None)])
+        state.try_replacing_fields(
+            operations=[one for one in state.best.operations if one.key in (evidence.key, None)]
+        )
 
 
 def _keep_only_evidence_operations(state: Shrinker) -> None:
@@ -245,12 +247,12 @@ def _keep_only_evidence_operations(state: Shrinker) -> None:
         (begun, done, STEP_SECONDS),
         (begun, due, 0.0),
     ):
-        end = max(map(_get_time, (*operations, *faults))) + STEP_SECONDS
+        end = max(map(_get_step_time, (*operations, *faults))) + STEP_SECONDS
         operations = [*operations, *(msgspec.structs.replace(one, at=end) for one in witnesses)]
         few = msgspec.structs.replace(
             scenario, operations=operations, faults=faults, time_limit=end + STEP_SECONDS
         )
-        if state.try_candidate(_clamp_gaps(few, shortest, math.inf)):
+        if state.try_candidate(_clamp_gaps_between_steps(few, shortest, math.inf)):
             return
 
 
@@ -266,7 +268,7 @@ def _keep_operations_near_evidence(state: Shrinker) -> None:
     end = max(times) + MARGIN_SECONDS
     for start in (min(times) - MARGIN_SECONDS, 0.0):
         operations = [one for one in scenario.operations if start <= one.at <= end]
-        if len(operations) < len(scenario.operations) and state.try_change(
+        if len(operations) < len(scenario.operations) and state.try_replacing_fields(
             operations=operations,
             faults=[one for one in scenario.faults if one.at <= end],
             time_limit=min(scenario.time_limit, round(end + STEP_SECONDS, 1)),
@@ -279,20 +281,21 @@ def _shorten_idle_gaps(state: Shrinker) -> None:
     """Try shortening the idle time between steps: first to almost nothing, and then to 3 s, enough for an
     election."""
     for longest in (STEP_SECONDS, 3.0):
-        sooner = _clamp_gaps(state.best, 0.0, longest)
+        sooner = _clamp_gaps_between_steps(state.best, 0.0, longest)
         if sooner.time_limit < state.best.time_limit - longest and state.try_candidate(sooner):
             return
 
 
-def _clamp_gaps(scenario: Scenario, shortest: float, longest: float) -> Scenario:
+def _clamp_gaps_between_steps(scenario: Scenario, shortest: float, longest: float) -> Scenario:
     """Return the scenario with each gap between steps clamped to between `shortest` and `longest` seconds."""
-    times = sorted({0.0, scenario.time_limit, *map(_get_time, (*scenario.operations, *scenario.faults))})
+    times = sorted({0.0, scenario.time_limit, *map(_get_step_time, (*scenario.operations, *scenario.faults))})
     gaps = (min(max(later - earlier, shortest), longest) for earlier, later in pairwise(times))
     moved = {old: round(new, 4) for old, new in zip(times, accumulate(gaps, initial=0.0), strict=True)}
     return msgspec.structs.replace(
         scenario,
         operations=sorted(
-            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations), key=_get_time
+            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations),
+            key=_get_step_time,
         ),
         faults=[msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.faults],
         time_limit=moved[scenario.time_limit],
@@ -301,12 +304,12 @@ def _clamp_gaps(scenario: Scenario, shortest: float, longest: float) -> Scenario
 
 
 def _drop_final_phases(state: Shrinker) -> None:
-    state.try_change(healed=0.0, rejoined=0.0)
-    state.try_change(final=False)
-    state.try_change(left_out=[])
+    state.try_replacing_fields(healed=0.0, rejoined=0.0)
+    state.try_replacing_fields(final=False)
+    state.try_replacing_fields(left_out=[])
 
 
-def _drop_departures(state: Shrinker) -> None:
+def _drop_packet_and_disk_faults(state: Shrinker) -> None:
     """Try removing the simulator's packet and disk faults.
 
     First remove all those of one link or disk at a time. Then remove chunks of the remaining list.
@@ -314,27 +317,33 @@ def _drop_departures(state: Shrinker) -> None:
     for place in dict.fromkeys(one.place for one in state.best.departures):
         kept = [one for one in state.best.departures if one.place != place]
         if len(kept) < len(state.best.departures):
-            state.try_change(departures=kept)
-    _remove_chunks(state, "departures", state.try_change, size_min=len(state.best.departures) // PARTS_MAX)
+            state.try_replacing_fields(departures=kept)
+    _shrink_list_field(
+        state, "departures", state.try_replacing_fields, size_min=len(state.best.departures) // PARTS_MAX
+    )
 
 
 def _drop_leader_lookups(state: Shrinker) -> None:
-    _remove_chunks(state, "lookups", state.try_change_with_reseeding, size_min=len(state.best.lookups) // 8)
+    _shrink_list_field(
+        state, "lookups", state.try_replacing_fields_with_reseeding, size_min=len(state.best.lookups) // 8
+    )
 
 
 def _drop_faults(state: Shrinker) -> None:
-    _remove_chunks(state, "faults", state.try_change_with_reseeding)
+    _shrink_list_field(state, "faults", state.try_replacing_fields_with_reseeding)
 
 
 def _drop_operations(state: Shrinker) -> None:
     for key in dict.fromkeys(one.key for one in state.best.operations):
         kept = [one for one in state.best.operations if one.key == key]
         if len(kept) < len(state.best.operations):
-            state.try_change_with_reseeding(operations=kept)
-    _remove_chunks(state, "operations", state.try_change_with_reseeding)
+            state.try_replacing_fields_with_reseeding(operations=kept)
+    _shrink_list_field(state, "operations", state.try_replacing_fields_with_reseeding)
 
 
-def _remove_chunks(state: Shrinker, field: str, leave_out: Callable[..., bool], size_min: int = 0) -> None:
+def _shrink_list_field(
+    state: Shrinker, field: str, leave_out: Callable[..., bool], size_min: int = 0
+) -> None:
     """Shrink the list `field` of the best scenario by removing chunks of decreasing size.
 
     First try removing the whole list, then each half, and so on while the chunks are longer than `size_min`.
@@ -379,7 +388,7 @@ def _reduce_clock_skew(state: Shrinker, position: int, node: str) -> None:
         clocks = others if len(right) == 2 and others else {**value["clocks"], node: clock}
         if clocks != value["clocks"]:
             faults[position] = Fault(at, f, {**value, "clocks": clocks})
-            if state.try_change(faults=faults) and node not in clocks:
+            if state.try_replacing_fields(faults=faults) and node not in clocks:
                 return
 
 
@@ -393,7 +402,7 @@ def _drop_fault_targets(state: Shrinker, position: int, name: str) -> None:
         value = {**fault.value, name: [*items[:at], *items[at + 1 :]]}
         faults = list(state.best.faults)
         faults[position] = Fault(fault.at, fault.f, value)
-        if not state.try_change(faults=faults):
+        if not state.try_replacing_fields(faults=faults):
             at += 1
 
 
@@ -502,7 +511,7 @@ def _drop_clients(state: Shrinker) -> None:
             threads[one.thread] = _find_unassigned_thread(
                 threads, one.thread % scenario.nodes, scenario.nodes
             )
-    state.try_change(
+    state.try_replacing_fields(
         concurrency=max(threads.values(), default=0) + 1,
         operations=[
             msgspec.structs.replace(one, thread=threads[one.thread]) for one in scenario.operations
@@ -518,62 +527,62 @@ def _merge_clients(state: Shrinker) -> None:
         for thread in range(state.best.operations[position].thread):
             operations = list(state.best.operations)
             operations[position] = msgspec.structs.replace(operations[position], thread=thread)
-            if state.try_change(operations=operations):
+            if state.try_replacing_fields(operations=operations):
                 break
 
 
-def _start_operations_at_once(state: Shrinker) -> None:
+def _start_all_operations_at_time_zero(state: Shrinker) -> None:
     """Try starting all operations at time 0, without faults. A simple race condition needs nothing else."""
     operations = [msgspec.structs.replace(one, at=0.0) for one in state.best.operations]
-    state.try_change(operations=operations, faults=[], departures=[])
+    state.try_replacing_fields(operations=operations, faults=[], departures=[])
 
 
 def _shift_times_to_zero(state: Shrinker) -> None:
     """Shift all times so that the first step happens at 0."""
-    first = min(map(_get_time, (*state.best.operations, *state.best.faults)), default=0.0)
-    state.try_change(
-        operations=[_shift_time(one, -first) for one in state.best.operations],
-        faults=[_shift_time(one, -first) for one in state.best.faults],
-        lookups=[_shift_time(one, -first) for one in state.best.lookups if one.at >= first],
+    first = min(map(_get_step_time, (*state.best.operations, *state.best.faults)), default=0.0)
+    state.try_replacing_fields(
+        operations=[_shift_step_time(one, -first) for one in state.best.operations],
+        faults=[_shift_step_time(one, -first) for one in state.best.faults],
+        lookups=[_shift_step_time(one, -first) for one in state.best.lookups if one.at >= first],
     )
 
 
 def _round_times(state: Shrinker) -> None:
     """Round the scenario's times to the fewest digits that still reproduce the failure."""
     for digits in (1, 2, 3):
-        state.try_change(
-            operations=[_round_time(one, digits) for one in state.best.operations],
-            faults=[_round_time(one, digits) for one in state.best.faults],
+        state.try_replacing_fields(
+            operations=[_round_step_time(one, digits) for one in state.best.operations],
+            faults=[_round_step_time(one, digits) for one in state.best.faults],
         )
         for name in ("faults", "operations"):
             for position in range(len(getattr(state.best, name))):
                 items: list[Any] = list(getattr(state.best, name))
-                if items[position] == _round_time(items[position], digits - 1):
+                if items[position] == _round_step_time(items[position], digits - 1):
                     continue
-                items[position] = _round_time(items[position], digits)
-                state.try_change(**{name: sorted(items, key=_get_time)})
+                items[position] = _round_step_time(items[position], digits)
+                state.try_replacing_fields(**{name: sorted(items, key=_get_step_time)})
 
 
-def _get_time(item: Any) -> float:
+def _get_step_time(item: Any) -> float:
     at: float = item.at
     return at
 
 
-def _shift_time(item: Any, seconds: float) -> Any:
-    changed: Any = msgspec.structs.replace(item, at=_get_time(item) + seconds)
+def _shift_step_time(item: Any, seconds: float) -> Any:
+    changed: Any = msgspec.structs.replace(item, at=_get_step_time(item) + seconds)
     return changed
 
 
-def _round_time(item: Any, digits: int) -> Any:
-    changed: Any = msgspec.structs.replace(item, at=round(_get_time(item), digits))
+def _round_step_time(item: Any, digits: int) -> Any:
+    changed: Any = msgspec.structs.replace(item, at=round(_get_step_time(item), digits))
     return changed
 
 
 def _lower_time_limit(state: Shrinker) -> None:
     """Lower the time limit to shortly after the last step."""
-    last = max(map(_get_time, (*state.best.operations, *state.best.faults)), default=0.0)
+    last = max(map(_get_step_time, (*state.best.operations, *state.best.faults)), default=0.0)
     for time_limit in (round(last + 0.1, 1), round(last + 1.0), round(last + 2.0)):
-        if time_limit < state.best.time_limit and state.try_change(time_limit=float(time_limit)):
+        if time_limit < state.best.time_limit and state.try_replacing_fields(time_limit=float(time_limit)):
             return
 
 
@@ -583,7 +592,7 @@ _REDUCTIONS: Sequence[Callable[[Shrinker], None]] = (
     _drop_final_phases,
     _drop_nodes,
     _drop_operations,
-    _drop_departures,
+    _drop_packet_and_disk_faults,
     _drop_clients,
 )
 
@@ -598,7 +607,7 @@ _ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
 )
 
 _SIMPLIFICATIONS: Sequence[Callable[[Shrinker], None]] = (
-    _start_operations_at_once,
+    _start_all_operations_at_time_zero,
     _reduce_fault_targets,
     _merge_clients,
     _drop_clients,

@@ -9,11 +9,11 @@ from splitbrain.harness.assembly import build_checkers, build_test, complete_rec
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.simulation import scenario
-from splitbrain.harness.simulation.sweep import SeedRun
+from splitbrain.harness.simulation.sweep import SeedResultWithHistory
 from splitbrain.harness.store import ProblemRecord, TestRecord
 
 
-def store_run(directory: Path, record: TestRecord, swept: SeedRun) -> None:
+def store_run(directory: Path, record: TestRecord, swept: SeedResultWithHistory) -> None:
     """Write the run's record, history, scenario, verdicts and report into `directory`.
 
     If the simulator raised an exception, the history is empty. Raises StoreError.

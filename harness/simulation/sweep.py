@@ -26,7 +26,7 @@ from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import Plan as Plan
 from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
-from splitbrain.harness.simulation.seeds import SeedRun as SeedRun
+from splitbrain.harness.simulation.seeds import SeedResultWithHistory as SeedResultWithHistory
 from splitbrain.harness.simulation.seeds import count_faults as count_faults
 from splitbrain.harness.simulation.seeds import make_dead_process_result
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
@@ -60,7 +60,7 @@ class SweepTotals:
     """The path and the error of each scenario that could not be written."""
     last_kept: Path | None = None
 
-    def add(self, seed: SeedResult) -> None:
+    def add_seed_result(self, seed: SeedResult) -> None:
         self.seeds += 1
         self.operations += seed.operations
         self.virtual_seconds += seed.virtual_seconds
@@ -132,9 +132,9 @@ def sweep(
     """
     tally = SweepTotals() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)
-    with _watch_ctrl_c() as pressed:
+    with _set_event_on_ctrl_c() as pressed:
         for done in _run_seeds(plan, work, jobs or capacity.count_usable_cores(), on):
-            tally.add(done)
+            tally.add_seed_result(done)
             if done.scenario is not None and failures is not None:
                 _save_scenario(
                     done.scenario, failures / f"{make_file_stem(done.workload)}-{done.seed}.json", tally
@@ -146,7 +146,7 @@ def sweep(
 
 
 @contextmanager
-def _watch_ctrl_c() -> Iterator[Event]:
+def _set_event_on_ctrl_c() -> Iterator[Event]:
     """Yield an `Event` that is set when the user presses Ctrl-C within the `with` block.
 
     KeyboardInterrupt alone is unreliable, because Python discards it if it is raised in a finalizer.

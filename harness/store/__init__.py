@@ -171,7 +171,7 @@ def list_runs(root: Path) -> list[Path]:
 def write(path: Path, value: msgspec.Struct) -> None:
     """Replace a file atomically with the value as JSON. Raises StoreError."""
     try:
-        paths.replace(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
+        paths.write_atomically(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
     except OSError as error:
         raise make_unwritable_error(path, error) from error
 

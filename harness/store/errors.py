@@ -40,7 +40,7 @@ def make_unwritable_error(path: Path, error: OSError) -> StoreError:
     return made
 
 
-def format_without_store_advice(error: BaseException) -> str:
+def format_error_without_store_hint(error: BaseException) -> str:
     """Return the error's message without the advice to use `--store`, for commands that must write to this
     store."""
     return error.in_place if isinstance(error, UnwritableStore) else str(error)

@@ -122,7 +122,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     fixed."""
 
     @property
-    def shown(self) -> list[str]:
+    def redacted_options(self) -> list[str]:
         """The entry's command-line options with secrets redacted, for display."""
         return list(map(redaction.redact_argument, self.options))
 
@@ -130,7 +130,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     def command(self) -> list[str]:
         """The command line that repeats the entry's first run, with secrets redacted."""
         words = [f"--{name}={getattr(self, name)}" for name in ("system", "world", "workload", "nemesis")]
-        return ["splitbrain", "test", *words, *self.shown, f"--seed={self.seed}"]
+        return ["splitbrain", "test", *words, *self.redacted_options, f"--seed={self.seed}"]
 
     @property
     def trial_runs(self) -> list[RunRecord]:
@@ -180,7 +180,7 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     """The faults and settings that no trial can have, each with the reason."""
 
     @property
-    def shown(self) -> list[str]:
+    def redacted_options(self) -> list[str]:
         """The hunt's command-line options with secrets redacted, for display."""
         return list(map(redaction.redact_argument, self.options))
 
@@ -224,7 +224,7 @@ class NightRecord(msgspec.Struct, kw_only=True):
         return symptoms
 
 
-class _HuntFieldOfNightRecord(msgspec.Struct):
+class _PartialNightRecord(msgspec.Struct):
     hunt: HuntRecord | None = None
 
 
@@ -232,7 +232,7 @@ def is_hunt(folder: Path) -> bool:
     """Return whether the directory holds a hunt instead of a planned night. Return False if its record is
     unreadable."""
     try:
-        return store.read(folder / "night.json", _HuntFieldOfNightRecord).hunt is not None
+        return store.read(folder / "night.json", _PartialNightRecord).hunt is not None
     except (StoreError, FileNotFoundError):
         return False
 

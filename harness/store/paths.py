@@ -24,7 +24,7 @@ _is_trusted = False
 
 
 @contextmanager
-def trust_links(is_trusted: bool) -> Iterator[None]:
+def allow_external_symlinks(is_trusted: bool) -> Iterator[None]:
     """Within a block, allow symbolic links that point outside the store, if `is_trusted`. This affects all
     threads."""
     global _is_trusted
@@ -43,7 +43,7 @@ def is_inside(path: Path, directory: Path) -> bool:
 def may_open_path(path: Path, directory: Path) -> bool:
     """Return whether `path` may be opened, given that it might be a symbolic link.
 
-    It may if it resolves to a place inside `directory`, or if `trust_links` has allowed all links.
+    It may if it resolves to a place inside `directory`, or if `allow_external_symlinks` allows all links.
     """
     return _is_trusted or is_inside(path, directory)
 
@@ -83,7 +83,7 @@ def require_safe_directory_entries(directory: Path) -> None:
         require_safe_path(entry)
 
 
-def replace(path: Path, data: bytes) -> None:
+def write_atomically(path: Path, data: bytes) -> None:
     """Replace a file atomically, without writing through a symbolic link. Raises OSError."""
     temporary = path.with_name(f".{path.name[:200]}.{os.getpid()}")
     temporary.unlink(missing_ok=True)

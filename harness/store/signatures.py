@@ -80,7 +80,7 @@ def list_verdict_symptoms(verdict: Verdict) -> list[str]:
     return [name for name in names if name != BROKEN.get(verdict.checker)] or names
 
 
-def strip_run_specifics(text: str) -> str:
+def strip_run_specific_details(text: str) -> str:
     """Return the first line of a text, without the numbers, nodes and paths that differ from run to run."""
     line = text.strip().partition("\n")[0]
     line = re.sub(r"(?<![\w.])/[\w./-]+/", "", line)  # keeps only the last part of a path
@@ -128,7 +128,7 @@ def _describe_exit(problem: ProblemRecord) -> str:
     how = re.sub(r"^\S+ ended on its own(?: \d+ times)?: ", "", problem.message)
     status, _, last_line = how.partition(" (log: ")
     last_line = last_line.partition("|")[2].strip()
-    return strip_run_specifics(f"{status}, {last_line}" if last_line else status)
+    return strip_run_specific_details(f"{status}, {last_line}" if last_line else status)
 
 
 def _list_inconclusive_reasons(results: Results) -> Iterator[str]:
@@ -136,10 +136,10 @@ def _list_inconclusive_reasons(results: Results) -> Iterator[str]:
         yield NOT_SET_UP
         return
     for problem in results.problems:
-        yield strip_run_specifics(problem.message)
+        yield strip_run_specific_details(problem.message)
     for verdict in results.verdicts:
         if verdict.valid == "unknown":
-            yield f"{verdict.checker}: {strip_run_specifics(verdict.summary)}"
+            yield f"{verdict.checker}: {strip_run_specific_details(verdict.summary)}"
 
 
 def _capitalize(text: str) -> str:

@@ -36,7 +36,7 @@ class Night:
         self._finished: Generator[EntryRecord, None, None] | None = None
         self._done: dict[tuple[str, ...], EntryRecord] = {}
 
-    def header(self) -> list[str]:
+    def format_header_lines(self) -> list[str]:
         """Return the lines to print before the night starts."""
         minutes = self._record.budget_seconds / 60
         return [
@@ -44,7 +44,7 @@ class Night:
             f"results in {self.root.resolve()}"
         ]
 
-    def wait(self, entry: EntryRecord, session: pytest.Session) -> EntryRecord:
+    def run_until_entry_finishes(self, entry: EntryRecord, session: pytest.Session) -> EntryRecord:
         """Run the night's plan until `entry` has finished, and return the entry with its results.
 
         The first call starts the night. Raises StoreError.
@@ -85,7 +85,7 @@ class PlannedRun:
         if planned.state == "skipped":
             pytest.skip(f"skipped: {planned.reason}")
         try:
-            entry = self._night.wait(planned, self._request.session)
+            entry = self._night.run_until_entry_finishes(planned, self._request.session)
         except StoreError as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         if entry.state == "skipped":
@@ -121,6 +121,6 @@ class PlannedRun:
 
 
 def _format_test_id(entry: EntryRecord) -> str:
-    others = (word.removeprefix("--") for word in entry.shown)
+    others = (word.removeprefix("--") for word in entry.redacted_options)
     system = [entry.system] if entry.known else []
     return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])

@@ -135,7 +135,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return "\n".join(lines + again)
-    if (promise := _read_promise(directory)) is not None:
+    if (promise := _read_promise_text(directory)) is not None:
         lines += ["", f"promise: {promise}"]
     for verdict in results.verdicts:
         if verdict.valid != "valid":
@@ -153,7 +153,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     return "\n".join(lines)
 
 
-def _read_promise(directory: Path) -> str | None:
+def _read_promise_text(directory: Path) -> str | None:
     """Return the text of the system's promise from the run's test.json, or None if that cannot be read."""
     from splitbrain.harness import store
 

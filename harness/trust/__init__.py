@@ -53,21 +53,21 @@ class TrustRequired(Exception):
         super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
 
 
-def compute_trust_flag(check: Callable[[], object]) -> list[str]:
+def list_trust_flag_if_required(check: Callable[[], object]) -> list[str]:
     """Return `["--trust"]` if calling `check` shows that a file needs that flag, and otherwise `[]`.
 
     `check` must run the trust checks on the file. They are evaluated as they would be in a newly started
     process. Use this function only to print a command for a file that the user has just made.
     """
     try:
-        with modules.assume_new_process():
+        with modules.ignore_current_import_state():
             check()
     except (TrustRequired, registry.UnknownName):
         return ["--trust"]
     return []
 
 
-def check_code(file: Path, kind: str, name: str) -> None:
+def check_component_is_allowed(file: Path, kind: str, name: str) -> None:
     """Check that the untrusted `file` may use the system, workload or world called `name`.
 
     `kind` is "system", "workload" or "world". If `name` is an allowed `module:Class`, its module is imported.
@@ -76,7 +76,7 @@ def check_code(file: Path, kind: str, name: str) -> None:
     _check_class_may_load(file, kind, name, _PROTOCOLS[kind])
 
 
-def check_nemesis(file: Path, names: str) -> None:
+def check_nemeses_are_allowed(file: Path, names: str) -> None:
     """Check that the untrusted `file` may use each of the comma-separated nemeses in `names`.
 
     Imports the module of an allowed `module:Class`. Raises TrustRequired or `registry.UnknownName`.
@@ -86,11 +86,11 @@ def check_nemesis(file: Path, names: str) -> None:
             _check_class_may_load(file, "nemesis", name, _Nemesis)
 
 
-def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
+def check_run_is_allowed(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
     """Raise TrustRequired if the run that the untrusted `file` describes may be started only with `--trust`.
 
-    The nemesis is not checked here: call `check_nemesis` for that. Pass None as `world` if the command line
-    chose the world, and not the file. Also raises `registry.UnknownName`.
+    The nemesis is not checked here: call `check_nemeses_are_allowed` for that. Pass None as `world` if
+    the command line chose the world, and not the file. Also raises `registry.UnknownName`.
     """
     if spec.agent:
         raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")
@@ -102,10 +102,10 @@ def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> N
     if world == "ssh":
         raise TrustRequired(file, "world", world, "runs commands on other machines")
     for kind, name in (("system", spec.system), ("workload", workload), ("world", world or "")):
-        check_code(file, kind, name)
+        check_component_is_allowed(file, kind, name)
     system = registry.create_system(spec.system)
     for name, value in [*spec.extra.items(), *(target.split("=", 1) for target in spec.upgrade_to)]:
-        if not settings.is_harmless(system, name, value):
+        if not settings.is_harmless_setting(system, name, value):
             # The value may be a secret, so it is not shown.
             raise TrustRequired(file, "setting", name, "could name a command, a file or an address")
 
@@ -118,7 +118,7 @@ def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> N
         return
     if not all(module.split(".")):  # Python would import `a` before it rejects `a.` or `a..b`
         raise TrustRequired(file, kind, name, "is not the name of a module")
-    found = modules.find(module)
+    found = modules.locate_module(module)
     if found is None:
         error = registry.make_missing_module_error(kind, name, module.partition(".")[0])
         if (directory := search_path.find_module_directory(module, file)) is None:

@@ -41,7 +41,7 @@ class ModuleLocation:
     needs_current_directory: bool = False
 
     @property
-    def is_complete(self) -> bool:
+    def is_fully_resolved(self) -> bool:
         return len(self.specs) == self.name.count(".") + 1
 
     @property
@@ -49,13 +49,13 @@ class ModuleLocation:
         return [Path(spec.origin) for spec in self.specs if spec.has_location and spec.origin]
 
 
-def find(name: str) -> ModuleLocation | None:
+def locate_module(name: str) -> ModuleLocation | None:
     """Locate the module `name` without importing it, searching where `registry.import_class` would.
 
     Return None if even its outermost package is missing.
     """
     found = ModuleLocation(name, tuple(_find_module_and_package_specs(name)))
-    if not found.is_complete:
+    if not found.is_fully_resolved:
         sys.path.append(os.getcwd())
         try:
             here = ModuleLocation(
@@ -68,7 +68,7 @@ def find(name: str) -> ModuleLocation | None:
 
 
 @contextmanager
-def assume_new_process() -> Iterator[None]:
+def ignore_current_import_state() -> Iterator[None]:
     """Within the block, make the trust checks decide as they would in a newly started process.
 
     They then ignore which modules are already imported, and which directories were added to `sys.path`.
@@ -94,7 +94,7 @@ def explain_import_refusal(found: ModuleLocation, file: Path) -> str | None:
     for source in found.files:
         if _may_be_bundled_with_file(file, source, found):
             return f"would import {source}, which may have arrived with the file"
-    if not found.is_complete:
+    if not found.is_fully_resolved:
         return "names a module that does not exist"
     if not _has_splitbrain_import(found):
         return "is not an adapter, because its module does not import splitbrain"
@@ -135,14 +135,14 @@ def _may_be_bundled_with_file(file: Path, source: Path, found: ModuleLocation) -
     if (source.parent / "test.json").exists() and (source.parent / "history.jsonl").exists():
         return True
     for directory in {Path(os.path.abspath(file)).parent, file.parent.resolve(), file.resolve().parent}:
-        if is_implicit and here in guess_unpack_directories(directory):
+        if is_implicit and here in guess_archive_extraction_directories(directory):
             return True
         if directory.is_relative_to(package) and (root == here or source.is_relative_to(directory)):
             return True
     return False
 
 
-def guess_unpack_directories(directory: Path) -> list[Path]:
+def guess_archive_extraction_directories(directory: Path) -> list[Path]:
     """Guess where an archive was unpacked, given the `directory` of one of its files.
 
     The result starts with `directory`. For a stored run or night, it also has the parent. If the directory is
@@ -168,7 +168,7 @@ def _has_splitbrain_import(start: ModuleLocation) -> bool:
                 return True
             if name not in seen and top not in sys.stdlib_module_names:
                 seen.add(name)
-                if (found := find(name)) is not None and found.is_complete:
+                if (found := locate_module(name)) is not None and found.is_fully_resolved:
                     waiting.append(found)
     return False
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from splitbrain.harness import registry
-from splitbrain.harness.trust.modules import guess_unpack_directories
+from splitbrain.harness.trust.modules import guess_archive_extraction_directories
 
 
 def list_search_directories(file: Path) -> list[Path]:
@@ -16,7 +16,7 @@ def list_search_directories(file: Path) -> list[Path]:
     first."""
     path = file.resolve()
     directory = path if path.is_dir() else path.parent
-    around = guess_unpack_directories(directory)
+    around = guess_archive_extraction_directories(directory)
     # A project keeps its modules next to its store and to a sweep's failures.
     is_in_project = len(around) > 2 or directory.name == "failures"
     return [*around, around[-1].parent] if is_in_project else around
@@ -32,7 +32,7 @@ def find_module_directory(module: str, file: Path) -> Path | None:
 
 
 @contextmanager
-def allow_imports_near(file: Path, *, is_trusted: bool) -> Iterator[None]:
+def allow_imports_near_file(file: Path, *, is_trusted: bool) -> Iterator[None]:
     """Within the block, allow adapters to be imported from the directories near `file`, if it is trusted."""
     with registry.extend_module_search_path(list_search_directories(file) if is_trusted else []):
         yield

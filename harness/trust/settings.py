@@ -21,7 +21,7 @@ _SEEDS = 200
 """How many seeds' knobs are compared with a setting."""
 
 
-def is_harmless(system: System, name: str, value: str) -> bool:
+def is_harmless_setting(system: System, name: str, value: str) -> bool:
     """Return whether an untrusted file may give the system this setting.
 
     - If the adapter lists its settings, the name must be listed. The value must be one word or a quantity (a

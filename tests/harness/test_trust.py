@@ -191,7 +191,7 @@ def test_an_adapter_may_import_splitbrain_through_other_modules(ran):
     write("mine/__init__.py", "from .systems import Store")
     write("mine/systems.py", "import base\nclass Store(base.Store): ...")
     adapter("base.py", ran)
-    trust.check_code(Path("failures/s.json"), "system", "mine:Store")
+    trust.check_component_is_allowed(Path("failures/s.json"), "system", "mine:Store")
     assert ran.exists()
 
 
@@ -300,7 +300,9 @@ def test_only_the_user_chooses_the_ssh_world():
     ],
 )
 def test_ordinary_settings_need_no_trust(system, settings):
-    assert all(trust.settings.is_harmless(registry.create_system(system), *one) for one in settings.items())
+    assert all(
+        trust.settings.is_harmless_setting(registry.create_system(system), *one) for one in settings.items()
+    )
 
 
 def test_trust_runs_the_agent_of_a_scenario(ran):
@@ -414,7 +416,7 @@ def test_an_own_workload_judges_a_run_whose_adapter_is_absent(ran):
 def test_a_module_that_is_not_found_is_never_imported(name, monkeypatch):
     monkeypatch.setattr(registry, "import_class", lambda *_, **__: pytest.fail("imported"))
     with pytest.raises((registry.UnknownName, trust.TrustRequired), match="module"):
-        trust.check_code(Path("s.json"), "system", name)
+        trust.check_component_is_allowed(Path("s.json"), "system", name)
 
 
 # --- Printed commands

@@ -102,7 +102,7 @@ def test_a_bug_of_splitbrains_own_does_not_read_as_a_broken_promise(
     def broken(*arguments: object) -> None:
         raise RuntimeError("what was not foreseen")
 
-    monkeypatch.setattr("splitbrain.harness.run.checking.pick_most_severe", broken)
+    monkeypatch.setattr("splitbrain.harness.run.checking.pick_most_severe_outcome", broken)
     assert (
         cli.main(["check", str(history(tmp_path / "good.jsonl", GOOD))]) == OWN_BUG not in EXIT_CODES.values()
     )

@@ -77,7 +77,7 @@ def script(tmp_path, monkeypatch):
     )
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    monkeypatch.setattr("splitbrain.harness.cli.night.choose_machines", lambda options: machines)
+    monkeypatch.setattr("splitbrain.harness.cli.night.create_worker_pool", lambda options: machines)
     return outcomes
 
 

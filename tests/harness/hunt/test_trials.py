@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.space import build_space
+from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import draw_trial
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import get_option_value, parse_options, resolve, validate
@@ -37,19 +37,19 @@ def declare(monkeypatch):
 
 @pytest.fixture(scope="module")
 def trials():
-    space = build_space(SIMULATED)
+    space = build_trial_space(SIMULATED)
     return [draw_trial(space, seed) for seed in range(40)]
 
 
 def test_a_seed_describes_its_trial(trials):
-    assert draw_trial(build_space(SIMULATED), 7) == trials[7]
+    assert draw_trial(build_trial_space(SIMULATED), 7) == trials[7]
 
 
 def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
     for trial in trials:
         typed = parse_options(shlex.split(shlex.join(trial.command))[2:])
         validate.validate_options(typed)
-        assert validate.explain_unused_interval(typed) is None
+        assert validate.explain_ineffective_fault_timing_option(typed) is None
         planned = parse_entry_options(trial, tmp_path)
         assert (
             len({repr(resolve.build_spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)})
@@ -80,7 +80,7 @@ def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path)
 def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
     fixed = {"workload": "set", "nemesis": "none", "nodes": 5, "concurrency": 10, "time-limit": 3.0}
     words = [f"--{name}={given}" for name, given in fixed.items()]
-    space = build_space([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
+    space = build_trial_space([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
     for seed in range(5):
         options = parse_entry_options(draw_trial(space, seed, "all"), tmp_path)
         assert {name: get_option_value(options, name) for name in fixed} == fixed
@@ -91,7 +91,7 @@ def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
 
 def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
     declare()
-    space = build_space(OWN)
+    space = build_trial_space(OWN)
     drawn = [draw_trial(space, seed) for seed in range(10)]
     assert len({trial.workload for trial in drawn}) > 2
     assert len({trial.nemesis for trial in drawn}) > 2
@@ -99,14 +99,14 @@ def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
 
 
 def test_consul_does_not_inherit_the_settings_of_proconsul():
-    settings = build_space([*SIMULATED, "--system=consul"], is_local=False).settings
+    settings = build_trial_space([*SIMULATED, "--system=consul"], is_local=False).settings
     assert "raft_logstore" in settings and "raft_append_entries_max" not in settings
 
 
 def test_faults_aim_at_the_line_that_an_operation_logs(declare):
     space = SearchSpace(moments={"vacuum": "vacuum begins"})
     declare(search_space=space, operations=("vacuum", "backup"), operate=lambda *_: None)
-    explored = build_space(OWN)
+    explored = build_trial_space(OWN)
     drawn = [draw_trial(explored, seed) for seed in range(100)]
     aimed = [trial.nemesis.split(",") for trial in drawn if moment_of(trial).endswith(":vacuum begins")]
     assert aimed
@@ -124,7 +124,7 @@ def judged(trial, *symptoms, events=()):
 
 
 def test_a_hundred_trials_have_every_shape_of_fault():
-    space = build_space([*SIMULATED, "--workload=set"])
+    space = build_trial_space([*SIMULATED, "--workload=set"])
     drawn = [draw_trial(space, seed) for seed in range(100)]
     targets = {name.partition(":")[2] for trial in drawn for name in trial.nemesis.split(",")}
     assert {"rolling", "relapse", "successive", "leader", "all", "replace", "hand-over"} <= targets
@@ -135,7 +135,7 @@ def test_a_hundred_trials_have_every_shape_of_fault():
 
 
 def test_a_single_node_often_loses_power_while_its_disk_is_slow():
-    space = build_space([*SIMULATED, "--workload=set", "--nodes=1"])
+    space = build_trial_space([*SIMULATED, "--workload=set", "--nodes=1"])
     assert sum(draw_trial(space, seed).nemesis == "disk,power" for seed in range(40)) >= 8
 
 
@@ -145,11 +145,11 @@ def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
 
 
 def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
-    space = build_space([*SIMULATED, "--workload=set,append", "--nemesis=kill"])
+    space = build_trial_space([*SIMULATED, "--workload=set,append", "--nemesis=kill"])
     failing = replace(draw_trial(space, 0), workload="set")
     wasted = TrialStatistics([judged(failing, "Lost")] * 9)
     fruitful = TrialStatistics([judged(failing, "Lost", str(number)) for number in range(9)])
-    assert (wasted.compute_weight_factor("set"), fruitful.compute_weight_factor("set")) == (0.25, 1.0)
+    assert (wasted.compute_novelty_weight("set"), fruitful.compute_novelty_weight("set")) == (0.25, 1.0)
     entries = []
     for seed in range(60):
         trial = draw_trial(space, seed, "some", TrialStatistics(entries))
@@ -166,14 +166,14 @@ def test_power_cuts_are_drawn_only_with_settings_that_promise_to_survive_them(de
     store = type("Store", (Proconsul,), {"promises": promises, "settings": ("sync",), "search_space": space})
     declare()
     monkeypatch.setattr(sys.modules["own_store"], "Store", store)
-    space = build_space([*SIMULATED, "--system=own_store:Store"])
+    space = build_trial_space([*SIMULATED, "--system=own_store:Store"])
     cuts = [trial for seed in range(60) if "power" in (trial := draw_trial(space, seed)).nemesis]
     assert cuts and all("--setting=sync=always" in trial.options for trial in cuts)
 
 
 def test_a_short_hunt_leaves_no_workload_out():
     names = ["register", "lock", "append", "gossip"]
-    space = build_space([*SIMULATED, f"--workload={','.join(names)}"])
+    space = build_trial_space([*SIMULATED, f"--workload={','.join(names)}"])
     for hunt in range(3):
         entries = []
         for number in range(24):
@@ -183,7 +183,7 @@ def test_a_short_hunt_leaves_no_workload_out():
 
 def test_faults_aim_at_an_event_with_the_settings_that_made_it_happen(declare):
     declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])], events={"sync": "synced"}))
-    space = build_space([*OWN, "--workload=set"])
+    space = build_trial_space([*OWN, "--workload=set"])
     experience = TrialStatistics([judged(draw_trial(space, 0, "all"), events=["sync"])])
     drawn = [draw_trial(space, seed, "some", experience) for seed in range(60)]
     aimed = [trial for trial in drawn if moment_of(trial).endswith(":synced")]
@@ -198,7 +198,7 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
         search_space=SearchSpace(settings),
         missing=lambda self, options: "unknown flag" if set(options.extra) - {"old"} else None,
     )
-    space = build_space(OWN)
+    space = build_trial_space(OWN)
     assert space.settings == {"old": ["1"]}
     assert space.left_out["later"] == "this version does not have it"
 
@@ -217,9 +217,9 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
 def test_a_mistake_in_a_search_space_is_one_error(declare, space, message):
     declare(search_space=space)
     with pytest.raises(PlanError, match=f"^the search space of memory: .*{message}"):
-        build_space(OWN)
+        build_trial_space(OWN)
 
 
 def test_a_workload_that_is_not_promised_is_refused():
     with pytest.raises(PlanError, match="makes no promise for kafka"):
-        build_space([*SIMULATED, "--workload=set,kafka"])
+        build_trial_space([*SIMULATED, "--workload=set,kafka"])

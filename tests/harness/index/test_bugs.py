@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from splitbrain.harness.index import digests, nights, words
-from splitbrain.harness.index.bugs import Bug, track_bugs
+from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
 from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.index.view import build_night_view
@@ -73,7 +73,7 @@ def history(outcomes: str, workload: str = "set") -> list[Night]:
 
 
 def lost(nights_: Sequence[Night]) -> Bug:
-    [found] = [bug for bug in track_bugs(nights_) if bug.symptom == LOST]
+    [found] = [bug for bug in collect_bugs_with_status(nights_) if bug.symptom == LOST]
     return found
 
 
@@ -116,13 +116,13 @@ def test_a_run_of_another_kind_could_not_have_shown_it() -> None:
 def test_what_only_comes_with_a_graver_symptom_is_a_sign_of_it() -> None:
     both = history("x")
     both[0].runs[0].symptoms = (LOST, STALE)
-    [bug] = track_bugs(both)
+    [bug] = collect_bugs_with_status(both)
     assert (bug.symptom, bug.signs) == (LOST, [STALE])
 
 
 @pytest.mark.parametrize(("nights_", "told"), [("?", 1), ("?x", 0), (".?", 1), ("?.", 0)])
 def test_a_doubt_is_told_in_its_own_night_alone(nights_: str, told: int) -> None:
-    assert len([bug for bug in track_bugs(history(nights_)) if bug.is_inconclusive]) == told
+    assert len([bug for bug in collect_bugs_with_status(history(nights_)) if bug.is_inconclusive]) == told
 
 
 def test_a_known_bug_stays_one_though_its_last_run_was_in_doubt_as_well() -> None:
@@ -137,10 +137,10 @@ def test_a_cluster_that_did_not_come_up_is_forgotten_once_it_does() -> None:
     mistyped, tried_again = (night.runs[0] for night in history("?."))
     mistyped.outcome, mistyped.symptoms = "setup failed", ("The cluster did not come up",)
     tried_again.options = "--nodes=3"
-    assert [bug.status for bug in track_bugs([Night(mistyped.night, [mistyped])])] == ["new"]
-    assert not track_bugs([Night(mistyped.night, [mistyped, tried_again])])
+    assert [bug.status for bug in collect_bugs_with_status([Night(mistyped.night, [mistyped])])] == ["new"]
+    assert not collect_bugs_with_status([Night(mistyped.night, [mistyped, tried_again])])
     tried_again.world = "docker"
-    assert track_bugs([Night(mistyped.night, [mistyped, tried_again])])
+    assert collect_bugs_with_status([Night(mistyped.night, [mistyped, tried_again])])
 
 
 # --- Which runs make a night -------------------------------------------------------------------------

@@ -57,14 +57,14 @@ def test_compilation_is_told_once_and_timed() -> None:
 
 KERNEL = """
 import sys
-from splitbrain.harness.kernels.cache import COMPILATION, cache_directory, njit
+from splitbrain.harness.kernels.cache import COMPILATION, get_cache_directory, njit
 
 @njit(cache=True, nogil=True)
 def double(x: int) -> int:
     return x + x
 
 assert double(21) == 42
-print(COMPILATION.seconds() > 0, cache_directory())
+print(COMPILATION.seconds() > 0, get_cache_directory())
 """
 
 

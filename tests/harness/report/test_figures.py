@@ -21,13 +21,13 @@ def test_bokeh_knows_every_model_and_each_of_its_attributes(
     from bokeh.document import Document  # it loads every model there is: only whoever runs this test waits
 
     written: list[dict[str, Any]] = []
-    document = charts.build_document
+    document = charts.build_bokeh_document
 
     def listened(*about: Any) -> dict[str, Any]:
         written.append(document(*about))
         return written[-1]
 
-    monkeypatch.setattr(charts, "build_document", listened)
+    monkeypatch.setattr(charts, "build_bokeh_document", listened)
     report.write(synthetic(500, nodes=nodes).write(tmp_path))
     read = Document.from_json(cast(Any, written[0]))
     names = ["faults", "latency", "quantiles", "rate", "timeline", "membership"]

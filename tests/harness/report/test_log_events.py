@@ -19,7 +19,7 @@ def log(folder: Path, node: str, *lines: str) -> logs.Log:
 
 
 def test_who_led_in_which_term_and_who_voted_for_whom(tmp_path: Path) -> None:
-    found = log_events.extract_steps(
+    found = log_events.extract_protocol_events(
         [
             log(
                 tmp_path,
@@ -68,7 +68,7 @@ def test_whoever_was_killed_leads_no_more_and_begins_anew(tmp_path: Path) -> Non
         "03 agent.raft: entering leader state: term 2",
         "07 agent: agent n1 of datacenter dc1 started: server, id aaaa",
     )
-    found = log_events.extract_steps([log(tmp_path, "n1", *lines)], history)
+    found = log_events.extract_protocol_events([log(tmp_path, "n1", *lines)], history)
     assert [(step.at, step.role, step.ended) for step in found] == [
         (1.0, "follower", False),
         (3.0, "leader", False),
@@ -80,5 +80,5 @@ def test_whoever_was_killed_leads_no_more_and_begins_anew(tmp_path: Path) -> Non
 def test_a_vote_is_of_its_term_alone(tmp_path: Path) -> None:
     """A candidate of term 2 was shown as having voted for itself in term 3."""
     lines = ("01 agent.raft: entering candidate state: term 2", "02 agent.raft: leader is bbbb: term 3")
-    found = log_events.extract_steps([log(tmp_path, "n1", *lines)], None)
+    found = log_events.extract_protocol_events([log(tmp_path, "n1", *lines)], None)
     assert [(step.term, step.vote, step.leader) for step in found] == [(2, "n1", ""), (3, "", "bbbb")]

@@ -85,8 +85,8 @@ def test_an_opinion_lasts_until_the_next_sample_that_differs() -> None:
         *sample(5, 1, {"n2": "failed"}),
     )  # fmt: skip
     assert series.extract_membership_intervals(recorded, NODES) == [
-        series.StatusInterval("n1", "n2", "alive", 1, 3),
-        series.StatusInterval("n1", "n2", "failed", 3, 5),
+        series.ObservedStatusInterval("n1", "n2", "alive", 1, 3),
+        series.ObservedStatusInterval("n1", "n2", "failed", 3, 5),
     ]
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.kernels.cache import HEARD, Compilation
-from splitbrain.harness.run.progress import Progress, show_compilation
+from splitbrain.harness.run.progress import Progress, show_compilation_progress
 from splitbrain.harness.test import Mark
 
 
@@ -53,7 +53,7 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
     terminal = Terminal()
     with monkeypatch.context() as beginning, pytest.raises(KeyboardInterrupt):
         beginning.setattr("rich.live._RefreshThread.start", interrupted)
-        with Progress("register", (), terminal).show():
+        with Progress("register", (), terminal).show_status_line():
             pass
     assert terminal.getvalue().rfind("\x1b[?25h") > terminal.getvalue().rfind("\x1b[?25l") >= 0
 
@@ -61,7 +61,7 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
 def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("splitbrain.harness.run.progress._PLAIN_SECONDS", 0.01)
     told = io.StringIO()
-    with show_compilation("register", told):
+    with show_compilation_progress("register", told):
         HEARD.on_start()
         try:
             for done in (7, 8):
@@ -77,7 +77,7 @@ def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest
 def test_nobody_is_told_of_kernels_whose_file_is_closed() -> None:
     """Another test compiled a kernel after a command line had told of kernels on a terminal that was gone."""
     before = HEARD.tell
-    with io.StringIO() as file, show_compilation("run", file):
+    with io.StringIO() as file, show_compilation_progress("run", file):
         assert HEARD.tell is not before
     assert HEARD.tell is before
     heard = Compilation()

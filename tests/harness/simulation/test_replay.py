@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation.replay import compare_with_recorded
+from splitbrain.harness.simulation.replay import describe_replay_outcome
 from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store import ProblemRecord, Results
@@ -54,13 +54,13 @@ def results(outcome, validity, *problems):
 def test_a_failure_has_returned_even_if_another_outweighs_it() -> None:
     scenario = Scenario(workload="register", time_limit=1.0, failure=STALE)
     both = results("invalid", "invalid", ProblemRecord(kind="violation", message="Equal States: n1, n2"))
-    assert compare_with_recorded(scenario, both) == f"the recorded failure returned ({STALE})"
+    assert describe_replay_outcome(scenario, both) == f"the recorded failure returned ({STALE})"
 
 
 def test_an_allowed_anomaly_is_not_called_a_failure() -> None:
     allowed = results("allowed", "allowed")
     notes = [
-        compare_with_recorded(Scenario(workload="register", time_limit=1.0, failure=failure), allowed)
+        describe_replay_outcome(Scenario(workload="register", time_limit=1.0, failure=failure), allowed)
         for failure in (STALE, "allowed: linearizable", None)
     ]
     assert notes == [

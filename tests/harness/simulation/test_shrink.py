@@ -67,7 +67,7 @@ def test_a_shrunk_scenario_reads_as_a_script_and_runs_as_a_test(shrunk: tuple[Sc
     assert "start partition" in script
     assert f"-> {after.failure}" in script
     namespace: dict[str, object] = {}
-    exec(formatting.format_pytest(after), namespace)
+    exec(formatting.format_as_pytest_test(after), namespace)
     (test,) = (value for name, value in namespace.items() if name.startswith("test_"))
     with pytest.raises(AssertionError):
         test()  # type: ignore[operator]

@@ -352,7 +352,7 @@ def test_without_a_workload_it_sweeps_those_that_are_promised(
 def test_unknown_is_counted_apart_from_failures() -> None:
     tally = SweepTotals()
     for outcome in ("unknown", "unknown", "invalid"):
-        tally.add(SeedResult("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
+        tally.add_seed_result(SeedResult("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
     assert tally.format_progress_line().endswith("1 failed, 2 unknown")
 
 
@@ -360,6 +360,6 @@ def test_an_unknown_run_without_a_scenario_is_named():
     from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals
 
     tally = SweepTotals()
-    tally.add(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
+    tally.add_seed_result(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
     assert "0 failed, 1 unknown" in tally.format_progress_line()
     assert any(line.startswith("unknown") and "seed 7" in line for line in tally.format_summary_lines())

@@ -72,7 +72,9 @@ def test_shrink_prints_text_and_stays_in_its_directory(directory, capsys):
 
 
 def test_a_failure_adds_no_code_to_the_generated_test():
-    module = ast.parse(formatting.format_pytest(Scenario(workload="register", time_limit=1, failure=TEXT)))
+    module = ast.parse(
+        formatting.format_as_pytest_test(Scenario(workload="register", time_limit=1, failure=TEXT))
+    )
     assert [type(statement) for statement in module.body[-1].body] == [ast.Assign, ast.Assert]
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.store.signatures import list_failure_signatures, strip_run_specifics
+from splitbrain.harness.store.signatures import list_failure_signatures, strip_run_specific_details
 from splitbrain.harness.verdict import Evidence, Verdict
 
 
@@ -90,4 +90,4 @@ def test_a_doubt_is_told_only_where_nothing_is_known_to_have_failed() -> None:
     ],
 )
 def test_what_differs_from_run_to_run_is_no_part_of_a_name(one: str, other: str) -> None:
-    assert strip_run_specifics(one) == strip_run_specifics(other)
+    assert strip_run_specific_details(one) == strip_run_specific_details(other)
