@@ -74,7 +74,7 @@ class Bank:
         for row, value in reads:
             if not isinstance(value, dict):
                 return _build_unknown_verdict(
-                    f"Not judged: {describe.describe(history, row)}: that is no map of balances."
+                    f"Not judged: {describe.describe_operation(history, row)}: that is no map of balances."
                 )
         if not reads:
             return _build_unknown_verdict("There is nothing to judge: no read succeeded.")
@@ -118,7 +118,7 @@ class Bank:
                 f"and {len(rounded)} of {len(reads)} reads "
                 "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
-        elif (unseen := _count_unseen_transfers(history, reads)) > UNSEEN_MAX:
+        elif (unseen := _count_transfers_missing_from_reads(history, reads)) > UNSEEN_MAX:
             valid = "unknown"
             summary = (
                 f"Nothing was tested: all {len(reads)} reads show the same balances, although {unseen} "
@@ -154,7 +154,7 @@ class Bank:
             )
             return (
                 "No balance",
-                f"read {describe.value_text(balances[empty])} as the balance of account {empty}",
+                f"read {describe.format_value_shortened(balances[empty])} as the balance of account {empty}",
             )
         if (found := sum_exactly(numbers)) != total:
             off = abs(Fraction(found - total)) > max_rounding_error(numbers, additions)
@@ -165,7 +165,7 @@ class Bank:
         return None
 
 
-def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) -> int:
+def _count_transfers_missing_from_reads(history: History, reads: Sequence[tuple[int, Any]]) -> int:
     """Count the successful transfers that no read reflects, in a history whose reads are all identical.
 
     Return 0 if any two reads returned different balances. A transfer counts only if it completed before the

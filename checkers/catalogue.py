@@ -110,9 +110,9 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
             _parse_flag_argument(argument)
             return Counter(initial)
         case "delivery":
-            from splitbrain.checkers.delivery import parse_delivery_checker
+            from splitbrain.checkers.delivery import build_delivery_checker
 
-            return parse_delivery_checker(argument)
+            return build_delivery_checker(argument)
         case "unique-ids":
             from splitbrain.checkers.unique_ids import UniqueIds
 

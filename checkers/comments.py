@@ -70,7 +70,7 @@ class Comments:
                 continue
             if not isinstance(value, list | tuple | None):
                 return self._build_unknown_verdict(
-                    f"Not judged: {describe.describe(history, row)}: that is no set of values."
+                    f"Not judged: {describe.describe_operation(history, row)}: that is no set of values."
                 )
             reads += 1
             seen = {_to_hashable(one) for one in value or ()}
@@ -111,8 +111,8 @@ class Comments:
             kind="missing",
             summary=f"{describe.format_process(history, read)} saw "
             f"{values[later]} and not {values[first]}{more}, "
-            f"which was written before: {describe.describe(history, first)}, "
-            f"then {describe.describe(history, later)}.",
+            f"which was written before: {describe.describe_operation(history, first)}, "
+            f"then {describe.describe_operation(history, later)}.",
             operations=describe.list_event_indices(history, [first, later, read]),
             details={"kind": "Missing", "missing": len(missing)},
         )

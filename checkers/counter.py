@@ -80,7 +80,7 @@ class Counter:
             value = amounts[row] if adds[row] else results[row]
             if not is_number(value):
                 return self._build_unknown_verdict(
-                    f"Not judged: {describe.describe(history, row)}: that is no number."
+                    f"Not judged: {describe.describe_operation(history, row)}: that is no number."
                 )
         if not reads.any():
             late = "" if self.converges is None else f", {self.converges:g} s after the last addition"
@@ -127,7 +127,7 @@ class Counter:
                 evidence.append(
                     Evidence(
                         kind="out-of-bounds",
-                        summary=f"{describe.describe(history, row)}, but {bounds}.",
+                        summary=f"{describe.describe_operation(history, row)}, but {bounds}.",
                         operations=describe.list_event_indices(history, [row]),
                         key=history.keys[key],
                         details={"kind": "Out of bounds"},

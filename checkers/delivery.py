@@ -115,7 +115,7 @@ class Delivery:
         )
 
 
-def parse_delivery_checker(promises: str) -> Delivery:
+def build_delivery_checker(promises: str) -> Delivery:
     """Build a `Delivery` checker from a guarantee and an ordering rule, such as "at-least-once,producer".
 
     Either may come first. The defaults are "exactly-once" and "none". Raises ValueError for an unknown word.
@@ -412,7 +412,7 @@ class _QueueHistory:
         return [int(row) for row in rows[np.argsort(self.history.operations.complete[rows], kind="stable")]]
 
     def _describe_operation(self, row: int) -> str:
-        return describe.describe(self.history, row)
+        return describe.describe_operation(self.history, row)
 
     def _build_evidence(self, kind: str, text: str, rows: Iterable[int], elements: _Ints) -> Evidence:
         more = f" ({len(elements) - 1} more elements likewise)" if len(elements) > 1 else ""
@@ -433,4 +433,4 @@ class _QueueHistory:
 
 
 # Earlier names.
-delivery = parse_delivery_checker
+delivery = build_delivery_checker

@@ -77,7 +77,7 @@ class Faults:
     def check(self, history: History) -> Verdict:
         done = list_injected_faults(history)
         effective = list_effective_faults(history)
-        clients = _OperationIndex(history)
+        clients = _OperationsByInvocationTime(history)
         down = {
             condition.begin_ns: condition.dead | condition.paused
             for condition in list_cluster_conditions(history)
@@ -91,14 +91,14 @@ class Faults:
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
-        if (moment := _find_missed_trigger(history, done)) is not None and not cut_short:
-            return self._build_inconclusive_test_verdict(
+        if (moment := _find_fault_trigger_that_never_fired(history, done)) is not None and not cut_short:
+            return self._build_inadequate_test_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
                 details,
             )
         if missing and not cut_short:
-            return self._build_inconclusive_test_verdict(
+            return self._build_inadequate_test_verdict(
                 f"No {' and no '.join(missing)} took effect, and there was to be one: this run shows nothing "
                 "of how the system bears it." + _explain_ineffective_faults(done),
                 details,
@@ -108,8 +108,12 @@ class Faults:
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
         during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
         begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
-        if not served and (unserved := self._find_unserved_majority(history, clients, effective)) is not None:
-            return self._build_inconclusive_test_verdict(
+        if (
+            not served
+            and (unserved := self._find_majority_that_served_no_requests(history, clients, effective))
+            is not None
+        ):
+            return self._build_inadequate_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
                 "the system was not tested under faults.",
                 details,
@@ -118,12 +122,12 @@ class Faults:
         over_ns = max(fault.end_ns for fault in effective)
         tried = clients.count(0, over_ns).begun  # some workloads send requests only after the faults
         if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
-            return self._build_inconclusive_test_verdict(
+            return self._build_inadequate_test_verdict(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
                 f"{over_ns / 1e9:.1f} s: the system had nothing yet that a fault could take from it.",
                 details,
             )
-        if (moment := _describe_missed_triggers(effective)) is not None:
+        if (moment := _describe_faults_injected_without_trigger(effective)) is not None:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
@@ -163,7 +167,7 @@ class Faults:
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
         return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
 
-    def _build_inconclusive_test_verdict(
+    def _build_inadequate_test_verdict(
         self, summary: str, details: dict[str, Any], *evidence: Evidence
     ) -> Verdict:
         return Verdict(
@@ -178,7 +182,7 @@ class Faults:
     # --- Reports on individual faults
 
     def _describe_fault(
-        self, fault: Fault, clients: _OperationIndex, down: Mapping[int, frozenset[str]]
+        self, fault: Fault, clients: _OperationsByInvocationTime, down: Mapping[int, frozenset[str]]
     ) -> dict[str, Any]:
         """Summarize one fault for the verdict's details.
 
@@ -265,8 +269,8 @@ class Faults:
 
     # --- Whether a majority could have gone on
 
-    def _find_unserved_majority(
-        self, history: History, clients: _OperationIndex, effective: Sequence[Fault]
+    def _find_majority_that_served_no_requests(
+        self, history: History, clients: _OperationsByInvocationTime, effective: Sequence[Fault]
     ) -> Evidence | None:
         """Return evidence that a majority of the servers served no request during a fault, or None.
 
@@ -313,7 +317,7 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     return why
 
 
-def _find_missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
+def _find_fault_trigger_that_never_fired(history: History, done: Sequence[Fault]) -> str | None:
     """Return the name of the cluster event that the faults waited for, if that event never occurred.
 
     `nemesis.moments` defines these trigger events, and `done` lists the injected faults. Return None if no
@@ -328,7 +332,7 @@ def _find_missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
     return next(iter(moments), None)
 
 
-def _describe_missed_triggers(effective: Sequence[Fault]) -> str | None:
+def _describe_faults_injected_without_trigger(effective: Sequence[Fault]) -> str | None:
     """Return a sentence that counts the faults which were injected although their trigger never fired.
 
     Return None if there were no such faults.
@@ -380,7 +384,7 @@ class _OperationCounts:
     """The time of the first success."""
 
 
-class _OperationIndex:
+class _OperationsByInvocationTime:
     """An index of the client operations by invocation time."""
 
     def __init__(self, history: History) -> None:

@@ -58,7 +58,7 @@ class _LeaseGrantFields(msgspec.Struct):
     keys: frozenset[str] = frozenset()
 
 
-class _KeysRead(NamedTuple):
+class _ReadOfLeasedKeys(NamedTuple):
     call: Call
     keys: frozenset[str]
 
@@ -133,17 +133,17 @@ class Leases:
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
 
-def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_KeysRead]]:
+def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_ReadOfLeasedKeys]]:
     """Return the leases, and the reads in the order of their invocation. Raises ValueError."""
     leases: dict[object, _Lease] = {}
-    reads: list[_KeysRead] = []
+    reads: list[_ReadOfLeasedKeys] = []
     for begun, ended in history.pairs():
         if ended is not None and ended.type == "fail":
             continue
         call = Call(begun, ended if ended is not None and ended.type == "ok" else None)
         with add_location_to_errors(history, begun):
             if begun.f == "read" and call.ended is not None:
-                reads.append(_KeysRead(call, msgspec.convert(call.ended.value, frozenset[str])))
+                reads.append(_ReadOfLeasedKeys(call, msgspec.convert(call.ended.value, frozenset[str])))
             elif begun.f == "grant":
                 if begun.key in leases:
                     raise ValueError("its lease was granted before")
@@ -161,7 +161,7 @@ def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_KeysR
     return list(leases.values()), reads
 
 
-def _check_key_deletion(lease: _Lease, reads: Sequence[_KeysRead]) -> Iterator[Anomaly]:
+def _check_key_deletion(lease: _Lease, reads: Sequence[_ReadOfLeasedKeys]) -> Iterator[Anomaly]:
     """Yield an anomaly if the reads show that a lease's keys were not deleted correctly.
 
     The keys must disappear together, must not reappear, and must not outlive a revocation. Only the first
@@ -215,7 +215,7 @@ def _find_last_timely_renewal(lease: _Lease) -> Call:
 
 
 def _check_overdue_expiry(
-    lease: _Lease, reads: Sequence[_KeysRead], healed: int, grace_ns: int
+    lease: _Lease, reads: Sequence[_ReadOfLeasedKeys], healed: int, grace_ns: int
 ) -> Iterator[Anomaly]:
     """Yield an anomaly for the first read that shows a key of the lease after it should have expired.
 

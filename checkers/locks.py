@@ -302,7 +302,7 @@ class _LockHistory:
         return []
 
     def _describe_operation(self, row: int) -> str:
-        return describe.describe(self.history, int(row))
+        return describe.describe_operation(self.history, int(row))
 
     def _build_evidence(self, kind: str, description: str, rows: list[int]) -> Evidence:
         where = "" if self.key is None else f" on key {self.key}"

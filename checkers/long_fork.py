@@ -76,7 +76,7 @@ class LongFork:
         ):
             ok = operations.outcome[row] == OK
             micro = result if ok else argument
-            text = describe.describe(history, row)
+            text = describe.describe_operation(history, row)
             if not _is_transaction(micro):
                 raise _UnsupportedHistory(f"{text}: that is no list of reads and writes")
             if [f for f, _, _ in micro] == ["w"]:

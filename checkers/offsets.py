@@ -26,7 +26,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.describe import value_text
+from splitbrain.checkers._common.describe import format_value_shortened
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
@@ -89,7 +89,8 @@ class _LogRecord(NamedTuple):
     witness: _SuccessfulOperation
 
     def __str__(self) -> str:
-        return f"{self.witness} has message {value_text(from_hashable(self.message))} at offset {self.offset}"
+        message = format_value_shortened(from_hashable(self.message))
+        return f"{self.witness} has message {message} at offset {self.offset}"
 
 
 class _Anomaly(NamedTuple):
@@ -175,7 +176,9 @@ class _LogHistory:
         for poll, records in self.polls:
             start, offsets = poll.ended.value["from"], [record.offset for record in records]
             if any(later <= earlier for earlier, later in pairwise([start - 1, *offsets])):
-                text = f"{poll} asked from offset {start}, and got the offsets {value_text(offsets)}"
+                text = (
+                    f"{poll} asked from offset {start}, and got the offsets {format_value_shortened(offsets)}"
+                )
                 yield _Anomaly("nonmonotonic poll", text, (poll,))
 
     def _find_skipped_messages(self) -> Iterator[_Anomaly]:

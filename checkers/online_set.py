@@ -40,11 +40,11 @@ class _SetState:
     """For each element that was read before its add was acknowledged, the index of the first such read."""
 
 
-class SetFollower:
+class OnlineSetChecker:
     """An online checker of grow-only sets: it receives one event at a time, while the test runs.
 
-    It implements the protocol `online.Follower`. With `linearizable`, a read must contain every element that
-    was acknowledged or read before the read began.
+    It implements the protocol `online.OnlineChecker`. With `linearizable`, a read must contain every element
+    that was acknowledged or read before the read began.
     """
 
     name = "set-full"
@@ -119,7 +119,7 @@ class SetFollower:
 
 
 def _format_element(element: Any) -> str:
-    return describe.value_text(from_hashable(element))
+    return describe.format_value_shortened(from_hashable(element))
 
 
 def _build_violation(op: Op, kind: str, why: str) -> Violation:
@@ -127,3 +127,7 @@ def _build_violation(op: Op, kind: str, why: str) -> Violation:
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
     text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
     return Violation(event=op.index, kind=kind, summary=text, key=op.key)
+
+
+# Earlier names.
+SetFollower = OnlineSetChecker

@@ -76,7 +76,7 @@ class _PermissionChange(NamedTuple):
 _Register = list[_PermissionChange]
 
 
-class _CorrectAccessDecisions(NamedTuple):
+class _AcceptableAccessDecisions(NamedTuple):
     """The decisions that a correct system could make for one access: allow it, deny it, or either.
 
     Either is correct if the access rights were changed concurrently.
@@ -178,7 +178,7 @@ class _PermissionHistory:
             text = f"{access.call} did not permit {what}, although {grants} had allowed it"
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
-    def _evaluate_permissions(self, access: _AccessAttempt) -> Iterator[_CorrectAccessDecisions]:
+    def _evaluate_permissions(self, access: _AccessAttempt) -> Iterator[_AcceptableAccessDecisions]:
         """For each permission that could apply to the access, yield whether it may allow or deny the access.
 
         A permission could apply if its prefix matches the key, and its role was ever assigned to the user.
@@ -188,21 +188,21 @@ class _PermissionHistory:
             for prefix, permission in self._permissions[role].items():
                 if access.key.startswith(prefix):
                     links = [
-                        _find_correct_access_decisions(self._removals["user", user], "rw", access),
-                        _find_correct_access_decisions(self._removals["role", role], "rw", access),
-                        _find_correct_access_decisions(assignment, "", access),
-                        _find_correct_access_decisions(permission, "", access),
+                        _find_acceptable_access_decisions(self._removals["user", user], "rw", access),
+                        _find_acceptable_access_decisions(self._removals["role", role], "rw", access),
+                        _find_acceptable_access_decisions(assignment, "", access),
+                        _find_acceptable_access_decisions(permission, "", access),
                     ]
-                    yield _CorrectAccessDecisions(
+                    yield _AcceptableAccessDecisions(
                         all(link.may_allow for link in links),
                         any(link.may_deny for link in links),
                         tuple(call for link in links for call in link.changes),
                     )
 
 
-def _find_correct_access_decisions(
+def _find_acceptable_access_decisions(
     register: _Register, initial: str, access: _AccessAttempt
-) -> _CorrectAccessDecisions:
+) -> _AcceptableAccessDecisions:
     """Return whether the access may be allowed or denied, going by one role assignment or permission.
 
     `register` lists the changes to that assignment or permission, in the order of invocation. `initial` has
@@ -216,4 +216,6 @@ def _find_correct_access_decisions(
     allows = {access.request.mode in change.modes for change in visible}
     if not done:
         allows.add(access.request.mode in initial)
-    return _CorrectAccessDecisions(True in allows, False in allows, tuple(change.call for change in visible))
+    return _AcceptableAccessDecisions(
+        True in allows, False in allows, tuple(change.call for change in visible)
+    )

@@ -44,7 +44,7 @@ class Sequential:
                 continue
             if not isinstance(value, list) or len(value) != 2 or not isinstance(value[1], list):
                 return self._build_unknown_verdict(
-                    f"Not judged: {describe.describe(history, row)}: that is no [key, values]."
+                    f"Not judged: {describe.describe_operation(history, row)}: that is no [key, values]."
                 )
             key, parts = value
             there = [part is not None for part in parts]

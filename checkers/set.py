@@ -68,7 +68,9 @@ class Set:
         for key, rows in sorted(rows_of.items()):
             reads = [row for row in rows if fs[row] == "read" and operations.outcome[row] == OK]
             if reads:
-                if why := describe.check_read_is_list(history, int(operations.complete[reads[-1]])):
+                if why := describe.describe_error_if_read_is_not_list(
+                    history, int(operations.complete[reads[-1]])
+                ):
                     return self._build_unknown_verdict(why)
                 adds = [(row, _to_canonical_json(arguments[row])) for row in rows if fs[row] == "add"]
                 sets.append(
@@ -190,7 +192,7 @@ def _collect_last_read_evidence(history: History, read: _LastReadAnalysis) -> It
 
     for element in read.lost[:EVIDENCE_MAX]:
         row = read.acknowledged[element]
-        added = describe.describe(history, row)
+        added = describe.describe_operation(history, row)
         yield build_evidence("Lost", f"{added}, and {last_read} has no {element}.", [row, read.row])
     for element in read.gone[:EVIDENCE_MAX]:
         yield build_evidence(
@@ -198,7 +200,7 @@ def _collect_last_read_evidence(history: History, read: _LastReadAnalysis) -> It
         )
     for element in read.unexpected[:EVIDENCE_MAX]:
         by = read.added_by.get(element)
-        why = "no client added it" if by is None else describe.describe(history, by)
+        why = "no client added it" if by is None else describe.describe_operation(history, by)
         rows = [read.row] if by is None else [by, read.row]
         yield build_evidence("Unexpected", f"{last_read} has {element}: {why}.", rows)
 

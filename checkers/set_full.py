@@ -85,7 +85,7 @@ class SetFull:
             if (
                 shown
                 and completion is not None
-                and (strange := describe.check_read_is_list(history, completion.index))
+                and (strange := describe.describe_error_if_read_is_not_list(history, completion.index))
             ):
                 return Verdict(checker=self.name, valid="unknown", summary=strange)
             if invoke.f in ("add", "read"):
@@ -307,7 +307,7 @@ class _SetHistory:
                     "unexpected",
                     "Unexpected: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
-                    f"{describe.value_text(from_hashable(token))}{self.where}, which {why}"
+                    f"{describe.format_value_shortened(from_hashable(token))}{self.where}, which {why}"
                     + _format_more_elements_suffix(len({one for one, _, _ in self.unexpected}) - 1),
                     [invoke, completion, row],
                     [from_hashable(one) for one, _, _ in self.unexpected],
@@ -320,7 +320,7 @@ class _SetHistory:
                     "duplicated",
                     "Duplicated: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
-                    f"{describe.value_text(from_hashable(token))}{self.where} more than once"
+                    f"{describe.format_value_shortened(from_hashable(token))}{self.where} more than once"
                     + _format_more_elements_suffix(len({one for one, _, _ in self.duplicated}) - 1),
                     [invoke, completion],
                     [from_hashable(one) for one, _, _ in self.duplicated],
@@ -341,8 +341,9 @@ class _SetHistory:
             proof += f" at {self._format_time(known)}{self._format_client(known)}"
         return self._build_evidence(
             kind,
-            f"{word}: {describe.value_text(one.value)}{self.where} was {proof}, and is missing from the read "
-            f"that began at {self._format_time(invoke)}{self._format_client(completion)}"
+            f"{word}: {describe.format_value_shortened(one.value)}{self.where} was {proof}, "
+            f"and is missing from the read that began at "
+            f"{self._format_time(invoke)}{self._format_client(completion)}"
             + _format_more_elements_suffix(len(elements) - 1),
             [one.row, known, invoke, completion],
             [element.value for element in elements],

@@ -159,7 +159,7 @@ class _StreamScan:
     def __str__(self) -> str:
         return f"the read that began {_describe_node_and_time(self.begin)}"
 
-    def add_batch(self, end: Op) -> None:
+    def add_fetched_records(self, end: Op) -> None:
         self.end = end
         for offset, message in end.value["records"]:
             self.records.append(_ObservedMessage(offset, message, end))
@@ -192,7 +192,7 @@ class _StreamHistory:
                 if reader not in current or (end.value["first"] and not is_consumed):
                     current[reader] = _StreamScan(begin, end)
                     self.scans.append(current[reader])
-                current[reader].add_batch(end)
+                current[reader].add_fetched_records(end)
 
     def find_anomalies(self) -> Iterator[_Anomaly]:
         yield from self._find_vanished_stream()

@@ -52,7 +52,7 @@ class TotalAvailability:
             return Verdict(checker=self.name, valid="valid", summary=summary)
         first = Evidence(
             kind="unserved",
-            summary=f"{describe.describe(history, unserved[0])}.",
+            summary=f"{describe.describe_operation(history, unserved[0])}.",
             operations=describe.list_event_indices(history, unserved[:1]),
         )
         summary = f"{len(unserved)} of {count} operations{scope} were not served: {first.summary}"

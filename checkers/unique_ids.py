@@ -94,7 +94,7 @@ class UniqueIds:
 
 
 def _build_evidence(history: History, kind: str, rows: list[int] | tuple[int, int]) -> Evidence:
-    text = [describe.describe(history, row) for row in rows]
+    text = [describe.describe_operation(history, row) for row in rows]
     key = history.keys[int(history.operations.key[rows[0]])]
     where = "" if key is None else f" on key {key}"
     joined = ", and ".join(text[:3]) if kind == "duplicate" else f"{text[1]}, after {text[0]}"

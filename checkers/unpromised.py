@@ -3,8 +3,8 @@
 Verifies
     what the wrapped checker verifies. A violation of safety becomes `allowed`, with the same evidence, if
     - the system never promised the property (`Unpromised`);
-    - it follows a fault after which the documentation permits data loss (`Exempted`); or
-    - it concerns only writes that were read but never acknowledged (`AcknowledgedOnly`).
+    - it follows a fault after which the documentation permits data loss (`FaultExemptionWrapper`); or
+    - it concerns only writes that were read but never acknowledged (`UnacknowledgedWriteExemptionWrapper`).
 Does not verify
     that the exempting fault caused the violation: a violation that ends after the fault began is allowed,
     unless it is a value that no client wrote. Liveness verdicts are never changed, but they do not count
@@ -71,8 +71,8 @@ def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[
     if not promise.given:
         return Unpromised(checker)
     if not promise.durable_reads:
-        checker = AcknowledgedOnly(checker)
-    return Exempted(checker, promise.unless, nodes) if promise.unless else checker
+        checker = UnacknowledgedWriteExemptionWrapper(checker)
+    return FaultExemptionWrapper(checker, promise.unless, nodes) if promise.unless else checker
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ class Unpromised:
 
 
 @dataclass(frozen=True, slots=True)
-class Exempted:
+class FaultExemptionWrapper:
     """A wrapper that reports a checker's violations as `allowed` if they follow a fault that voids the
     guarantee.
 
@@ -185,7 +185,7 @@ class Exempted:
 
 
 @dataclass(frozen=True, slots=True)
-class AcknowledgedOnly:
+class UnacknowledgedWriteExemptionWrapper:
     """A wrapper that reports a checker's violation as `allowed` if only unacknowledged writes are involved.
 
     It is for sets and registers in a system that may show a write before that write is durable.

@@ -36,7 +36,7 @@ import numpy as np
 sys.path.insert(0, str(Path(__file__).parents[1]))
 from _histories import Kind, generate, history
 
-from splitbrain.checkers._common.register_columns import FailedCas, Registers, to_register_columns
+from splitbrain.checkers._common.register_columns import FailedCas, RegisterOperations, to_register_columns
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.history.formats import read
@@ -168,7 +168,7 @@ def row(case: Case, folder: Path, porcupine: Path, limit: float, memory: float) 
     print(f"{case.name:<{LABEL}} {left}   {right} {times} {left.with_evidence:10.4f} s", flush=True)
 
 
-def operations(columns: Registers) -> Iterator[str]:
+def operations(columns: RegisterOperations) -> Iterator[str]:
     """Yield the operations of a register history as input lines for main.go."""
     observed = np.where(columns.observed < columns.keys, -1, columns.observed)
     finish = np.where(columns.finish < columns.horizon, columns.finish, -1)

@@ -18,7 +18,7 @@ def slugify(name: str) -> str:
     return "-".join(re.findall(r"[a-z0-9]+", name.lower()))
 
 
-def value_text(value: Any) -> str:
+def format_value_shortened(value: Any) -> str:
     """Format a value for a message, and shorten it if it is long."""
     text = format_value_unquoted(value)
     return text if len(text) <= 60 else f"{text[:40]}... ({len(text)} characters)"
@@ -63,14 +63,17 @@ def describe_type_mismatch(value: Any, written: Iterable[Any]) -> str:
     If "1" was read and 1 was written, the hint is ", only 1 (a string is not a number)".
     """
     for other in written:
-        if _describe_type(other) != _describe_type(value) and _format_without_type(
+        if _describe_type(other) != _describe_type(value) and _format_ignoring_type(
             other
-        ) == _format_without_type(value):
-            return f", only {value_text(other)} (a {_describe_type(value)} is not a {_describe_type(other)})"
+        ) == _format_ignoring_type(value):
+            return (
+                f", only {format_value_shortened(other)} "
+                f"(a {_describe_type(value)} is not a {_describe_type(other)})"
+            )
     return ""
 
 
-def _format_without_type(value: Any) -> str:
+def _format_ignoring_type(value: Any) -> str:
     return value.removeprefix(":") if isinstance(value, str) else json.dumps(value)
 
 
@@ -95,7 +98,7 @@ def format_process(history: History, row: int) -> str:
     return f"process {op.process}" + (f" on {op.node}" if op.node else "")
 
 
-def describe(history: History, row: int) -> str:
+def describe_operation(history: History, row: int) -> str:
     """Describe the operation at `row` of `History.operations`.
 
     Example: "process 3 on n1 wrote 7 (1.200 s to 1.204 s)".
@@ -105,7 +108,11 @@ def describe(history: History, row: int) -> str:
     outcome = operations.outcome[row]
     op = history.ops[invoke]
     ok = outcome == OK
-    did = _describe_success(op, history.ops[complete].value) if ok else _describe_attempted_operation(op)
+    did = (
+        _describe_successful_operation(op, history.ops[complete].value)
+        if ok
+        else _describe_attempted_operation(op)
+    )
     if complete < 0 or not (ok or outcome == FAIL):
         began = format_event_time(history, invoke)
         return f"{format_process(history, row)} {did} (from {began}, outcome unknown)"
@@ -131,17 +138,19 @@ _PAST_TENSE = {
 }
 
 
-def _describe_success(op: Op, result: Any) -> str:
+def _describe_successful_operation(op: Op, result: Any) -> str:
     """Describe a successful operation in the past tense, as in "wrote 7"."""
     f, argument = op.f, op.value
     if f == "read":
-        return f"read {value_text(result)}" + ("" if argument is None else f" at {value_text(argument)}")
+        return f"read {format_value_shortened(result)}" + (
+            "" if argument is None else f" at {format_value_shortened(argument)}"
+        )
     if f == "cas" and isinstance(argument, list | tuple) and len(argument) == 2:
-        return f"replaced {value_text(argument[0])} by {value_text(argument[1])}"
+        return f"replaced {format_value_shortened(argument[0])} by {format_value_shortened(argument[1])}"
     if f in ("dequeue", "pop", "delete-min", "peek"):
-        return "found it empty" if result is None else f"{_PAST_TENSE[f]} {value_text(result)}"
+        return "found it empty" if result is None else f"{_PAST_TENSE[f]} {format_value_shortened(result)}"
     if f == "watch" and _is_blocking_query(argument) and isinstance(result, dict):
-        shown = f"{value_text(result.get('value'))} at index {result.get('index')}"
+        shown = f"{format_value_shortened(result.get('value'))} at index {result.get('index')}"
         return f"waited for a change past index {argument.get('index')} and was shown {shown}"
     if f == "discover":
         waited = (
@@ -149,22 +158,30 @@ def _describe_success(op: Op, result: Any) -> str:
             if _is_blocking_query(argument)
             else ""
         )
-        return f"{waited}found {value_text(result)}"
+        return f"{waited}found {format_value_shortened(result)}"
     if f == "append" and type(result) is int and result != argument:
-        return f"appended {value_text(argument)} at offset {result}"
+        return f"appended {format_value_shortened(argument)} at offset {result}"
     if f in ("add", "remove") and result is False:
-        return f"{_PAST_TENSE[f]} {value_text(argument)}, which changed nothing"
+        return f"{_PAST_TENSE[f]} {format_value_shortened(argument)}, which changed nothing"
     if f == "acquire" and argument is None:
-        return "acquired the lock" + ("" if result is None else f" with the token {value_text(result)}")
+        return "acquired the lock" + (
+            "" if result is None else f" with the token {format_value_shortened(result)}"
+        )
     if f == "release" and argument is None:
         return "released the lock"
     if f == "observe" and argument is None:
-        return "was shown " + ("no holder" if result is None else f"the holder with {value_text(result)}")
+        return "was shown " + (
+            "no holder" if result is None else f"the holder with {format_value_shortened(result)}"
+        )
     if f == "contains" and type(result) is bool:
-        return f"saw that {value_text(argument)} was {'' if result else 'not '}there"
+        return f"saw that {format_value_shortened(argument)} was {'' if result else 'not '}there"
     if f in _PAST_TENSE:
-        return f"{_PAST_TENSE[f]} {value_text(argument)}"
-    return f"did {f} -> {value_text(result)}" if argument is None else f"did {f} {value_text(argument)}"
+        return f"{_PAST_TENSE[f]} {format_value_shortened(argument)}"
+    return (
+        f"did {f} -> {format_value_shortened(result)}"
+        if argument is None
+        else f"did {f} {format_value_shortened(argument)}"
+    )
 
 
 def _is_blocking_query(argument: Any) -> bool:
@@ -175,13 +192,15 @@ def _is_blocking_query(argument: Any) -> bool:
 
 def _describe_attempted_operation(op: Op) -> str:
     if op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
-        return f"tried to replace {value_text(op.value[0])} by {value_text(op.value[1])}"
+        return (
+            f"tried to replace {format_value_shortened(op.value[0])} by {format_value_shortened(op.value[1])}"
+        )
     if op.f in ("watch", "discover") and _is_blocking_query(op.value):
         return f"waited for a change past index {op.value.get('index')}"
-    return f"tried to {op.f}" + ("" if op.value is None else f" {value_text(op.value)}")
+    return f"tried to {op.f}" + ("" if op.value is None else f" {format_value_shortened(op.value)}")
 
 
-def check_read_is_list(history: History, event: int) -> str:
+def describe_error_if_read_is_not_list(history: History, event: int) -> str:
     """Return an error message if the read of a set returned neither a list nor None. Otherwise return "".
 
     `event` is the index of the read's completion.
@@ -190,7 +209,10 @@ def check_read_is_list(history: History, event: int) -> str:
     if value is None or isinstance(value, list | tuple):
         return ""
     where = f"{history.source}:{history.line(event)}"
-    return f"Not judged: {where}: a set is read as the list of its elements, not as {value_text(value)}."
+    return (
+        f"Not judged: {where}: a set is read as the list of its elements, "
+        f"not as {format_value_shortened(value)}."
+    )
 
 
 def list_event_indices(history: History, rows: list[int]) -> list[int]:
@@ -198,3 +220,7 @@ def list_event_indices(history: History, rows: list[int]) -> list[int]:
     operations = history.operations
     both = {int(column[row]) for row in rows for column in (operations.invoke, operations.complete)}
     return sorted(both - {-1})
+
+
+# Earlier names.
+describe = describe_operation

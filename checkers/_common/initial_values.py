@@ -5,7 +5,7 @@ Rules
 1. A value is the initial value if an operation that observed it began before any write completed, and
    completed before any write of that value began. Failed writes count, because reading one is a named
    anomaly. If reads may be stale, every read counts as having begun early enough
-   (`Registers.with_stale_reads_allowed`).
+   (`RegisterOperations.with_stale_reads_allowed`).
 2. If one register was initially empty, all were. A value that was never written is then a read from nowhere.
 3. If a register is still not linearizable, every other possible initial value is tried. It is invalid only
    if it is invalid for all of them. Checkers that require unique writes also require a unique initial value,
@@ -25,7 +25,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.register_columns import NotARegister, Registers
+from splitbrain.checkers._common.register_columns import NotARegister, RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS
 from splitbrain.checkers._common.values import INFER_INITIAL, make_hashable
 from splitbrain.harness.history import FAIL, History
@@ -59,7 +59,7 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
             name = number
         if name not in names:
             known = describe.describe_type_mismatch(name, names)
-            description = describe.value_text(name)
+            description = describe.format_value_shortened(name)
             raise NotARegister(
                 f"there is no key {description}{known}, though it is told what that held at first"
             )
@@ -67,7 +67,7 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
     return found
 
 
-def infer_initial_values(history: History, columns: Registers) -> dict[int, Any] | None:
+def infer_initial_values(history: History, columns: RegisterOperations) -> dict[int, Any] | None:
     """Infer each register's initial value from values that were observed before any client wrote them.
 
     The result is indexed by position in `history.keys`. Return None if some register was seen to start empty:
@@ -91,7 +91,7 @@ def infer_initial_values(history: History, columns: Registers) -> dict[int, Any]
 
 
 def find_candidate_initial_values(
-    history: History, columns: Registers, keys: Collection[int]
+    history: History, columns: RegisterOperations, keys: Collection[int]
 ) -> dict[int, list[Any]]:
     """Return the values that each of the registers `keys` may have held at the start.
 
@@ -108,7 +108,7 @@ def find_candidate_initial_values(
     return {key: list(values.values()) for key, values in found.items()}
 
 
-def _find_reads_before_first_write(columns: Registers) -> NDArray[np.int64]:
+def _find_reads_before_first_write(columns: RegisterOperations) -> NDArray[np.int64]:
     """Return the operations that observed a value and began before any write to their key completed."""
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0
@@ -116,7 +116,7 @@ def _find_reads_before_first_write(columns: Registers) -> NDArray[np.int64]:
     return np.flatnonzero((columns.observed >= 0) & (columns.start < over[columns.key]))
 
 
-def get_observed_value(history: History, columns: Registers, at: int) -> Any:
+def get_observed_value(history: History, columns: RegisterOperations, at: int) -> Any:
     """Return the value that the operation at position `at` of `columns` read, or expected if it is a cas."""
     operations, row = history.operations, int(columns.row[at])
     if columns.kind[at] >= CAS:
@@ -150,7 +150,7 @@ def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | 
     details = verdict.details | {"initial": [[name, value] for name, value in initial.items()]}
     if verdict.valid not in ("valid", "allowed"):
         return msgspec.structs.replace(verdict, details=details)
-    values = {make_hashable(value): describe.value_text(value) for value in initial.values()}
+    values = {make_hashable(value): describe.format_value_shortened(value) for value in initial.values()}
     if len(values) == 1:
         [value] = values.values()
         provided = f"if it began with {value}, which was read before any client wrote it"
@@ -158,7 +158,7 @@ def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | 
         if verdict.valid == "allowed":  # its summary is long, so add a separate sentence
             summary = f"{verdict.summary} This is allowed {provided}."
         return msgspec.structs.replace(verdict, summary=summary, details=details | {"provided": provided})
-    began = [f"{name} with {describe.value_text(value)}" for name, value in initial.items()]
+    began = [f"{name} with {describe.format_value_shortened(value)}" for name, value in initial.items()]
     summary = (
         f"Not decided: nothing is wrong only if keys began with different values, {', '.join(began[:5])}"
         f"{', ...' if len(began) > 5 else ''}. If they did, say so with --initial."

@@ -25,7 +25,7 @@ FailedCas = Literal["dropped", "observed"]
 
 
 class RegisterArrays(NamedTuple):
-    """The fields of `Registers` as a named tuple, which compiled functions accept."""
+    """The fields of `RegisterOperations` as a named tuple, which compiled functions accept."""
 
     kind: NDArray[np.int8]
     key: NDArray[np.int32]
@@ -43,7 +43,7 @@ class NotARegister(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Registers:
+class RegisterOperations:
     """Register operations, as columns of equal length in invocation order."""
 
     row: NDArray[np.int64]
@@ -70,17 +70,17 @@ class Registers:
     def arrays(self) -> RegisterArrays:
         return RegisterArrays(*(getattr(self, name) for name in RegisterArrays._fields))
 
-    def select_keys(self, keys: Sequence[int]) -> Registers:
+    def select_keys(self, keys: Sequence[int]) -> RegisterOperations:
         """Return the operations on these keys."""
         return self.select_operations(np.isin(self.key, keys))
 
-    def with_stale_reads_allowed(self) -> Registers:
+    def with_stale_reads_allowed(self) -> RegisterOperations:
         """Return a copy in which every read starts before all other events, so that it may be arbitrarily
         stale."""
         start = np.where(self.kind == READ, -1, self.start)
         return replace(self, start=start).select_operations(np.argsort(start, kind="stable"))
 
-    def select_operations(self, which: NDArray[Any]) -> Registers:
+    def select_operations(self, which: NDArray[Any]) -> RegisterOperations:
         """Return the operations selected by a boolean mask or an array of positions."""
         columns = ("row", "kind", "key", "observed", "written", "start", "finish")
         return replace(self, **{name: getattr(self, name)[which] for name in columns})
@@ -88,7 +88,7 @@ class Registers:
 
 def to_register_columns(
     history: History, failed_cas: FailedCas, initial: Mapping[int, Any] | None = None
-) -> Registers:
+) -> RegisterOperations:
     """Convert a history of reads, writes and compare-and-sets to integer arrays.
 
     `failed_cas` says whether a failed compare-and-set is dropped, or kept as an observation. `initial` has
@@ -138,8 +138,8 @@ def _swap_initial_values_with_none(history: History, values: Values, initial: Ma
 
 def _build_columns(
     history: History, values: Values, kind_of_f: NDArray[np.int8], counts_failed: bool
-) -> Registers | None:
-    """Build `Registers` from the history, or return None if a value read or written is not an integer.
+) -> RegisterOperations | None:
+    """Build the history's `RegisterOperations`, or return None if a value read or written is not an integer.
 
     `kind_of_f` maps each function's code to READ, WRITE or CAS. Failed compare-and-sets are kept only if
     `counts_failed` is true.
@@ -157,7 +157,7 @@ def _build_columns(
         raise _build_malformed_cas_error(history, int(operations.invoke[columns[0][-1]]))
     if trouble == register_kernels.OTHER_VALUE:
         return None
-    return Registers(*columns, keys=keys, values=total, horizon=len(history))
+    return RegisterOperations(*columns, keys=keys, values=total, horizon=len(history))
 
 
 def _encode_values(

@@ -1,4 +1,4 @@
-"""The compiled loop that builds the columns of `register_columns.Registers`."""
+"""The compiled loop that builds the columns of `register_columns.RegisterOperations`."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def select_register_operations(
     keys: int,
     failed_cas: bool,
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
-    """Select the operations that matter to a register checker, and convert them to the arrays of `Registers`.
+    """Select the operations that matter to a register checker, as the arrays of `RegisterOperations`.
 
     The arguments `f` to `complete` are the columns of `Operations`, and `value_kind`, `first` and `second`
     are those of `Values`. `kind_of_f` maps each function's code to READ, WRITE or CAS. Reads that did not
     succeed are dropped. So are failed operations, except compare-and-sets if `failed_cas` is true.
 
-    Return a status, the arrays from `Registers.row` to `Registers.finish`, and the number of value ids. If
-    the status is not NO_ERROR, the last operation in the arrays caused the error.
+    Return a status, the arrays from `RegisterOperations.row` to `RegisterOperations.finish`, and the number
+    of value ids. If the status is not NO_ERROR, the last operation in the arrays caused the error.
     """
     count = len(f)
     row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)

@@ -1,4 +1,4 @@
-"""The codes of the operations on a register, as stored in `Registers.kind`."""
+"""The codes of the operations on a register, as stored in `RegisterOperations.kind`."""
 
 from __future__ import annotations
 

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle import consistency, rules
-from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._history import HistoryWithDependencies
 from splitbrain.checkers.elle._initial_values import apply_initial_values
 from splitbrain.checkers.elle._workloads import find_dependencies
-from splitbrain.checkers.elle.graph import highest_level
+from splitbrain.checkers.elle.graph import find_graph_level_for_anomalies
 from splitbrain.checkers.elle.transactions import Transactions, Workload, validate_workload
 from splitbrain.harness.history import OK
 from splitbrain.harness.verdict import Validity, Verdict
 
 if TYPE_CHECKING:
     from splitbrain.checkers.elle import cases
-    from splitbrain.checkers.elle._decisions import DirectDecisions
+    from splitbrain.checkers.elle._decisions import BaseConsistencyModelChecker
 
 EVIDENCE_MAX = 5
 _UNWRITTEN_VALUES = "what was read and never written (if it was there at first, say so: --initial)"
@@ -52,7 +52,7 @@ class Analysis:
     options: Options
     transactions: Transactions
     forbidden: frozenset[str]
-    cases: dict[str, list[cases.Case]]
+    cases: dict[str, list[cases.AnomalyCase]]
     counts: dict[str, int]
     unsure: tuple[str, ...] = ()
     """The forbidden anomalies that were neither found nor ruled out, because the search timed out."""
@@ -83,7 +83,7 @@ class Analysis:
             checker=checker,
             valid=self.valid,
             summary=self._build_summary(ruled_out),
-            evidence=[case.evidence() for case in (one_of_each + rest)[:EVIDENCE_MAX]],
+            evidence=[case.to_evidence() for case in (one_of_each + rest)[:EVIDENCE_MAX]],
             details={
                 "workload": self.workload,
                 "consistency models": list(self.options.models),
@@ -140,8 +140,11 @@ class Analysis:
         return "; ".join(provided)
 
 
-def analyse_with_decider(
-    decider: type[DirectDecisions], transactions: Transactions, workload: Workload, options: Options
+def analyse_transactions(
+    decider: type[BaseConsistencyModelChecker],
+    transactions: Transactions,
+    workload: Workload,
+    options: Options,
 ) -> Analysis:
     """Check the transactions against the consistency models in `options`, and return the anomalies found.
 
@@ -162,7 +165,7 @@ def analyse_with_decider(
     if workload == "rw-register" and not complete:
         forbidden.discard("garbage-read")
     history = find_dependencies(transactions, workload, _should_infer_write_order(options, len(transactions)))
-    found = cases.cases_from_findings(transactions, history.findings)
+    found = cases.build_non_cycle_cases(transactions, history.findings)
     counts = {name: int(count) for name, count in zip(NAMES, history.findings.counts, strict=True) if count}
     circles = _find_cycles(history, forbidden, options.cycle_search_timeout)
     for name, number, shown in circles.found:
@@ -224,10 +227,10 @@ def _should_infer_write_order(options: Options, count: int) -> bool:
     )
 
 
-class _CycleSearchResult(NamedTuple):
+class _CycleAnomalies(NamedTuple):
     """The result of the search for dependency cycles."""
 
-    found: list[tuple[str, int, list[cases.Case]]]
+    found: list[tuple[str, int, list[cases.AnomalyCase]]]
     """Each anomaly's name, count and examples."""
     unsure: list[str]
     """The anomalies that were neither found nor ruled out."""
@@ -238,30 +241,32 @@ class _CycleSearchResult(NamedTuple):
     details: dict[str, Any]
 
 
-def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) -> _CycleSearchResult:
+def _find_cycles(
+    history: HistoryWithDependencies, forbidden: Collection[str], timeout_ms: int
+) -> _CycleAnomalies:
     from splitbrain.checkers.elle import cases, cycles
 
-    found: list[tuple[str, int, list[cases.Case]]] = []
+    found: list[tuple[str, int, list[cases.AnomalyCase]]] = []
     unsure: list[str] = []
     details: dict[str, Any] = {}
-    highest = highest_level(forbidden)
-    suspicion = history.part_to_search(highest)
+    highest = find_graph_level_for_anomalies(forbidden)
+    suspicion = history.narrow_for_cycle_search(highest)
     suspect, lowest = suspicion or (history, highest + 1)
     known: dict[int, dict[str, int]] = {}
     for level in range(lowest, highest + 1):
         cyclic = cycles.find_cycles(suspect.graph(level), level, timeout_ms, suspect.inferred_effort, known)
         unsure += cyclic.unsure
         found += [
-            (cycle.type, 1, [cases.case_from_cycle(suspect.explainer(), cycle)]) for cycle in cyclic.cycles
+            (cycle.type, 1, [cases.build_cycle_case(suspect.explainer(), cycle)]) for cycle in cyclic.cycles
         ]
         found += [
-            (name, 1, [cases.case_from_component(suspect.transactions, name, members)])
+            (name, 1, [cases.build_cyclic_component_case(suspect.transactions, name, members)])
             for name, members in cyclic.proven.items()
         ]
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
     if history.is_inference_incomplete or suspect.is_inference_incomplete:
         unsure += [name for name in cycles.list_anomalies_needing_write_order() if name not in unsure]
-    return _CycleSearchResult(found, unsure, highest, suspicion is None and history.explained, details)
+    return _CycleAnomalies(found, unsure, highest, suspicion is None and history.explained, details)
 
 
 def _explain_why_nothing_to_check(transactions: Transactions, edges: int) -> str:

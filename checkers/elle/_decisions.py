@@ -1,4 +1,4 @@
-"""Decide every model but prefix consistency, which `decision.Decisions` adds."""
+"""Decide every model but prefix consistency, which `decision.ConsistencyModelChecker` adds."""
 
 from __future__ import annotations
 
@@ -7,35 +7,36 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from splitbrain.checkers.elle import consistency, guarantees, orders, rules, visibility
-from splitbrain.checkers.elle.graph import highest_level
+from splitbrain.checkers.elle.graph import find_graph_level_for_anomalies
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.elle._history import History
-    from splitbrain.checkers.elle.cases import Case
+    from splitbrain.checkers.elle._history import HistoryWithDependencies
+    from splitbrain.checkers.elle.cases import AnomalyCase
 
 
-class Decision(NamedTuple):
+class ModelCheckResult(NamedTuple):
     """The result of checking one consistency model: the anomalies found, or why the check was inconclusive.
 
     The model holds if `anomalies` and `doubt` are both empty.
     """
 
-    anomalies: dict[str, list[Case]]
+    anomalies: dict[str, list[AnomalyCase]]
     doubt: str
     """The reason why the model could not be decided, as a clause, or ""."""
 
 
-HOLDS = Decision({}, "")
+HOLDS = ModelCheckResult({}, "")
 
 
 @dataclass
-class DirectDecisions:
+class BaseConsistencyModelChecker:
     """Checks consistency models against one history, and caches the result for each model.
 
-    It cannot check prefix consistency, which needs a transformed history. `decision.Decisions` adds that.
+    It cannot check prefix consistency, which needs a transformed history. `decision.ConsistencyModelChecker`
+    adds that.
     """
 
-    history: History
+    history: HistoryWithDependencies
     excluded: Collection[str]
     """The anomalies that were found, or could not be ruled out."""
     highest: int
@@ -43,34 +44,36 @@ class DirectDecisions:
     acyclic: bool
     """Whether there are no cycles up to that level, so that an order of the transactions explains the
     history."""
-    decided: dict[str, Decision] = field(default_factory=dict)
+    decided: dict[str, ModelCheckResult] = field(default_factory=dict)
 
-    def check_model(self, model: str) -> Decision:
+    def check_model(self, model: str) -> ModelCheckResult:
         """Return the result of checking the consistency model. Each model is checked only once."""
         if model not in self.decided:
             self.decided[model] = self._check_model_uncached(model)
         return self.decided[model]
 
-    def _check_model_uncached(self, model: str) -> Decision:
+    def _check_model_uncached(self, model: str) -> ModelCheckResult:
         method = rules.RULES[model].method
         if method == "guarantee":
             return self._check_session_guarantee(model)
         if self.acyclic or method == "cycles":
             return HOLDS
-        assert method != "split transactions", f"{model} needs `decision.Decisions`"
+        assert method != "split transactions", f"{model} needs `decision.ConsistencyModelChecker`"
         if method == "other models":
-            return self._check_by_related_models(model)
+            return self._check_via_weaker_and_stronger_models(model)
         try:
             if model == "causal-cerone" and self.check_model("causal") == HOLDS:
                 # the variant with sessions is much cheaper to check, and nearly always holds too
                 return HOLDS
             if method == "visibility":
-                return Decision(visibility.find_violations(self.history, model), "")
-            return Decision(orders.find_anomalies(self.history, consistency.forbidden_anomalies([model])), "")
+                return ModelCheckResult(visibility.find_violations(self.history, model), "")
+            return ModelCheckResult(
+                orders.find_anomalies(self.history, consistency.forbidden_anomalies([model])), ""
+            )
         except (orders.SearchLimitExceeded, visibility.WorkLimitExceeded) as error:
-            return Decision({}, str(error))
+            return ModelCheckResult({}, str(error))
 
-    def check_guarantees_together(self, models: Collection[str]) -> Decision:
+    def check_guarantees_together(self, models: Collection[str]) -> ModelCheckResult:
         """Check that one order of each key's writes satisfies the session guarantees of all `models` at once.
 
         Session guarantees are read-your-writes, monotonic reads and the like. The combination can be violated
@@ -88,24 +91,24 @@ class DirectDecisions:
         if any(self.check_model(model) != HOLDS for model in (*models, *promised)):
             return HOLDS  # a single model already reports the problem
         if broken := guarantees.find_violations(self.history, promised):
-            return Decision(broken, "")
+            return ModelCheckResult(broken, "")
         stronger = guarantees.find_model_implying_guarantees(promised)
         of_transactions = any(those and model not in promised for model, those in implied.items())
         if not stronger or (of_transactions and self.check_model(stronger) == HOLDS):
             return HOLDS
-        decision = Decision(*guarantees.check_across_keys(self.history, promised))
+        decision = ModelCheckResult(*guarantees.check_guarantees_across_keys(self.history, promised))
         if of_transactions and decision == HOLDS:  # it holds only for the individual operations
-            return Decision({}, guarantees.explain_undecided_guarantees(promised))
+            return ModelCheckResult({}, guarantees.explain_undecided_guarantees(promised))
         return decision
 
-    def _check_session_guarantee(self, model: str) -> Decision:
+    def _check_session_guarantee(self, model: str) -> ModelCheckResult:
         if broken := guarantees.find_violations(self.history, [model]):
-            return Decision(broken, "")
-        if why := self.history.ordering_anomalies:
-            return Decision({}, f"after {why}, the order of a list's versions is undefined")
+            return ModelCheckResult(broken, "")
+        if why := self.history.write_order_anomalies_text:
+            return ModelCheckResult({}, f"after {why}, the order of a list's versions is undefined")
         return HOLDS
 
-    def _check_by_related_models(self, model: str) -> Decision:
+    def _check_via_weaker_and_stronger_models(self, model: str) -> ModelCheckResult:
         """Check a consistency model that has no algorithm of its own, by checking weaker and stronger models.
 
         `model` is violated if a weaker model is violated, and holds if a stronger model holds. Some models
@@ -119,11 +122,15 @@ class DirectDecisions:
             return HOLDS
         for stronger in rules.stronger_decidable_models(model):
             forbidden = consistency.forbidden_anomalies([stronger])
-            if highest_level(forbidden) > self.highest or forbidden.intersection(self.excluded):
+            if find_graph_level_for_anomalies(forbidden) > self.highest or forbidden.intersection(
+                self.excluded
+            ):
                 continue
             if self.check_model(stronger) == HOLDS:
                 return HOLDS
-        return Decision({}, f"{model} has no rule of its own here, and no stronger model holds that has one")
+        return ModelCheckResult(
+            {}, f"{model} has no rule of its own here, and no stronger model holds that has one"
+        )
 
     # Earlier names.
     together = check_guarantees_together

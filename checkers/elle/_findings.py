@@ -37,7 +37,7 @@ NAMES = (
 )
 
 
-class Findings(NamedTuple):
+class NonCycleAnomalyTable(NamedTuple):
     """The anomalies found without a cycle search, such as aborted reads: a count and examples of
     each type.
     """
@@ -49,12 +49,14 @@ class Findings(NamedTuple):
     that was read."""
 
 
-def allocate_findings() -> Findings:
-    return Findings(np.zeros(len(NAMES), np.int64), np.full((len(NAMES), EXAMPLES_MAX, 2), -1, np.int64))
+def allocate_anomaly_table() -> NonCycleAnomalyTable:
+    return NonCycleAnomalyTable(
+        np.zeros(len(NAMES), np.int64), np.full((len(NAMES), EXAMPLES_MAX, 2), -1, np.int64)
+    )
 
 
 @njit(cache=True, nogil=True)
-def record_finding(findings: Findings, kind: int, micro: int, other: int) -> None:
+def record_anomaly(findings: NonCycleAnomalyTable, kind: int, micro: int, other: int) -> None:
     if findings.counts[kind] < EXAMPLES_MAX:
         findings.shown[kind, findings.counts[kind], 0] = micro
         findings.shown[kind, findings.counts[kind], 1] = other

@@ -26,17 +26,17 @@ class Write(NamedTuple):
     """The other transactions that read the write."""
 
 
-class History(Protocol):
+class HistoryWithDependencies(Protocol):
     """A history of transactions together with the dependencies that were found between them.
 
-    `lists.ListAppend` and `registers.RwRegister` implement this protocol.
+    `lists.ListAppendHistory` and `registers.RwRegisterHistory` implement this protocol.
     """
 
     @property
     def transactions(self) -> Transactions: ...
 
     @property
-    def findings(self) -> _findings.Findings: ...
+    def findings(self) -> _findings.NonCycleAnomalyTable: ...
 
     @property
     def happened(self) -> NDArray[np.bool_]:
@@ -50,7 +50,7 @@ class History(Protocol):
         """Whether the reads determine the order of all writes."""
 
     @property
-    def ordering_anomalies(self) -> str:
+    def write_order_anomalies_text(self) -> str:
         """The anomalies found that leave the order of a key's writes undefined, as text for a message.
 
         An example is "incompatible-order and garbage-read". The text is empty if there are none.
@@ -70,7 +70,7 @@ class History(Protocol):
     def is_inference_incomplete(self) -> bool:
         """Whether the inference of dependencies hit its work limit, so that some edges may be missing."""
 
-    def part_to_search(self, level: int) -> tuple[History, int] | None:
+    def narrow_for_cycle_search(self, level: int) -> tuple[HistoryWithDependencies, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
@@ -78,34 +78,34 @@ class History(Protocol):
         the lowest level whose graph should be searched.
         """
 
-    def select_transactions(self, which: NDArray[np.bool_]) -> History:
+    def select_transactions(self, which: NDArray[np.bool_]) -> HistoryWithDependencies:
         """Return a new history that has only the transactions in the mask `which`."""
 
-    def guide_graph(self, level: int) -> graph.Graph:
+    def build_graph_for_guessing_order(self, level: int) -> graph.Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
     def graph(self, level: int) -> graph.Graph:
         """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
 
-    def unordered_writes(self) -> list[list[Write]]:
+    def list_unordered_writes(self) -> list[list[Write]]:
         """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
-    def reads_and_writes(self) -> ReadsAndWrites:
+    def collect_reads_and_writes(self) -> ReadsAndWrites:
         """Return the reads with the writer that each saw, and each transaction's last write of each key."""
 
-    def observed_versions(self) -> ObservedVersions:
+    def find_observed_versions(self) -> ObservedVersions:
         """Return the version that each read saw, and what the reads prove about the order of versions."""
 
-    def explainer(self) -> cases.Explainer: ...
+    def explainer(self) -> cases.EdgeExplainer: ...
 
     if not TYPE_CHECKING:  # Earlier names. A type checker allows no aliases in a protocol.
         ordered = is_write_order_known
-        disordered = ordering_anomalies
+        disordered = write_order_anomalies_text
         edges = edge_count
         unfinished = is_inference_incomplete
-        suspect = part_to_search
+        suspect = narrow_for_cycle_search
         part = select_transactions
-        guide = guide_graph
-        unordered = unordered_writes
-        seen = reads_and_writes
-        observed = observed_versions
+        guide = build_graph_for_guessing_order
+        unordered = list_unordered_writes
+        seen = collect_reads_and_writes
+        observed = find_observed_versions

@@ -45,7 +45,7 @@ NO_SUM = -(1 << 62)
 CLOCK = 32
 
 
-class Chains(NamedTuple):
+class TransactionChains(NamedTuple):
     """A partition of the transactions into chains.
 
     A chain is a sequence of transactions whose order is known, such as the transactions of one client.
@@ -58,7 +58,9 @@ class Chains(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def partition_by_real_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
+def partition_by_real_time(
+    events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]
+) -> TransactionChains:
     """Partition the transactions into as few sequences (chains) as possible.
 
     The transactions of one chain do not overlap in time. The history has `events` events. Transaction t
@@ -94,11 +96,13 @@ def partition_by_real_time(events: int, invoke: NDArray[np.int64], over: NDArray
         else:
             chain[t] = count
             count += 1
-    return Chains(chain, position, count)
+    return TransactionChains(chain, position, count)
 
 
 @njit(cache=True, nogil=True)
-def partition_by_process(process: NDArray[np.int64], did: NDArray[np.bool_], processes: int) -> Chains:
+def partition_by_process(
+    process: NDArray[np.int64], did: NDArray[np.bool_], processes: int
+) -> TransactionChains:
     chain = np.full(len(process), -1, np.int32)
     position = np.zeros(len(process), np.int32)
     length = np.zeros(processes, np.int32)
@@ -107,7 +111,7 @@ def partition_by_process(process: NDArray[np.int64], did: NDArray[np.bool_], pro
             chain[t] = process[t]
             position[t] = length[process[t]]
             length[process[t]] += 1
-    return Chains(chain, position, processes)
+    return TransactionChains(chain, position, processes)
 
 
 @njit(cache=True, nogil=True)
@@ -119,7 +123,7 @@ def partition_into_paths(
     component: NDArray[np.int32],
     lonely: NDArray[np.bool_],
     transactions: int,
-) -> Chains:
+) -> TransactionChains:
     """Partition the transactions into sequences (chains), each of which is a path in the dependency graph.
 
     `first`, `to` and `how` are the graph, as `_graph.group_edges_by_source` returns it, and its first
@@ -145,7 +149,7 @@ def partition_into_paths(
                 chain[w] = chain[v]
                 position[w] = position[v] + 1
                 break
-    return Chains(chain, position, count)
+    return TransactionChains(chain, position, count)
 
 
 # --- Clocks --------------------------------------------------------------------------------------------
@@ -168,7 +172,7 @@ class TopologicallySortedGraph(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def fill_successor_clocks(
-    walk: TopologicallySortedGraph, chains: Chains, block: int, clock: NDArray[np.int32]
+    walk: TopologicallySortedGraph, chains: TransactionChains, block: int, clock: NDArray[np.int32]
 ) -> None:
     """Compute a vector clock for each node of the graph `walk`, to say which transactions follow it.
 
@@ -204,7 +208,7 @@ def fill_successor_clocks(
 
 @njit(cache=True, nogil=True)
 def fill_predecessor_clocks(
-    walk: TopologicallySortedGraph, chains: Chains, block: int, clock: NDArray[np.int32]
+    walk: TopologicallySortedGraph, chains: TransactionChains, block: int, clock: NDArray[np.int32]
 ) -> None:
     """Compute a vector clock for each node of the graph `walk`, to say which transactions precede it.
 
@@ -262,8 +266,8 @@ class WritersByKey(NamedTuple):
     keys: NDArray[np.int64]
 
 
-def group_writers(
-    of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
+def group_writers_by_key(
+    of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: TransactionChains
 ) -> WritersByKey:
     """Build an index of the transactions that write each key.
 
@@ -329,7 +333,7 @@ def _have_common_written_key(writers: WritersByKey, one: int, other: int) -> boo
 
 @njit(cache=True, nogil=True)
 def infer_rw_edges(
-    reads: ReadTable, writers: WritersByKey, chains: Chains, lonely: NDArray[np.bool_], block: int,
+    reads: ReadTable, writers: WritersByKey, chains: TransactionChains, lonely: NDArray[np.bool_], block: int,
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
@@ -390,7 +394,7 @@ def infer_rw_edges(
 
 @njit(cache=True, nogil=True)
 def infer_ww_edges(
-    reads: ReadTable, writers: WritersByKey, chains: Chains, lonely: NDArray[np.bool_], block: int,
+    reads: ReadTable, writers: WritersByKey, chains: TransactionChains, lonely: NDArray[np.bool_], block: int,
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip

@@ -74,7 +74,7 @@ def apply_initial_values(
     by_key[list(first)] = list(first.values())
     key, value = transactions.key, transactions.value
     held = (value == by_key[key]) & (value != NIL)
-    _refuse_written_initial_values(transactions, held)
+    _reject_writes_of_initial_values(transactions, held)
     reads = transactions.kind == READ
     value = np.where(held, NIL, np.where(reads & (value == NIL), by_key[key], value))
     return replace(transactions, value=value, initial=first)
@@ -89,10 +89,10 @@ def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transac
     }
     transactions = replace(transactions, atoms=codes.names)
     low, high, elements = transactions.low.copy(), transactions.high.copy(), transactions.elements.tolist()
-    over = (transactions.outcome == OK)[transactions.writers]
+    over = (transactions.outcome == OK)[transactions.owning_transactions]
     for key, held in first.items():
         mine = transactions.key == key
-        _refuse_written_initial_values(transactions, mine & np.isin(transactions.value, held))
+        _reject_writes_of_initial_values(transactions, mine & np.isin(transactions.value, held))
         for at in np.flatnonzero(mine & over & (transactions.kind == READ)).tolist():
             found = elements[low[at] : high[at]] if low[at] >= 0 else []
             if found[: len(held)] == held:
@@ -104,17 +104,17 @@ def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transac
     return replace(transactions, low=low, high=high, elements=np.array(elements, np.int64), lists=first)
 
 
-def _refuse_written_initial_values(transactions: Transactions, held: NDArray[np.bool_]) -> None:
+def _reject_writes_of_initial_values(transactions: Transactions, held: NDArray[np.bool_]) -> None:
     """Raise BrokenHistory if a transaction that did not fail writes a key's initial value to that key.
 
     `held` is a mask of the reads and writes whose value is their key's initial value.
     """
-    failed = (transactions.outcome == FAIL)[transactions.writers]
+    failed = (transactions.outcome == FAIL)[transactions.owning_transactions]
     for micro in np.flatnonzero(held & (transactions.kind != READ) & ~failed)[:1].tolist():
-        event = transactions.event_index(transactions.transaction_of(micro))
+        event = transactions.get_last_event_index(transactions.find_owning_transaction(micro))
         name = transactions.keys[transactions.key[micro]]
         why = (
-            f"{transactions.original_value(micro)} is written to key {name}, "
+            f"{transactions.decode_original_value(micro)} is written to key {name}, "
             "which held it at first: every value must "
             "be written once, so that a read identifies its write"
         )
@@ -170,12 +170,12 @@ def _infer_initial_values(transactions: Transactions, complete: bool) -> dict[in
     """
     from splitbrain.checkers.linearizability._zones import intern_values
 
-    key, of = transactions.key, transactions.writers
+    key, of = transactions.key, transactions.owning_transactions
     ids = intern_values(key.astype(np.int32), transactions.value)
     reads = transactions.kind == READ
     # The first event from which a read may be of a write. A write that did not fail counts from the start.
     tried = np.where(transactions.outcome == FAIL, transactions.invoke, -1)[of]
-    written = np.full(int(ids.max(initial=-1)) + 1, transactions.events)
+    written = np.full(int(ids.max(initial=-1)) + 1, transactions.event_count)
     np.minimum.at(written, ids[~reads], tried[~reads])
     strange = np.flatnonzero(
         reads & (transactions.outcome == OK)[of] & (transactions.complete[of] < written[ids])
@@ -183,7 +183,7 @@ def _infer_initial_values(transactions: Transactions, complete: bool) -> dict[in
     nothing = transactions.value[strange] == NIL
     if nothing.all():
         return {}
-    over = np.full(len(transactions.keys), transactions.events)
+    over = np.full(len(transactions.keys), transactions.event_count)
     writes = ~reads & (transactions.outcome == OK)[of] & (not complete)
     np.minimum.at(over, key[writes], transactions.complete[of[writes]])
     empty = set(key[strange[nothing]].tolist())

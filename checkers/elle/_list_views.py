@@ -100,11 +100,11 @@ def find_observed_versions(
                     mine += 1
             j = lists.previous[j]
         if seen[i] >= 0:  # otherwise it only repeats the previous read
-            last = _find_append_that_reached_length(lists, orders, i, seen[i])
+            last = _find_last_append_of_prefix(lists, orders, i, seen[i])
             others = seen[i]
             while others > 0 and _is_own_append(lists, orders, i, others - 1):
                 others -= 1  # it read its own later append
-            found[i] = _find_append_that_reached_length(lists, orders, i, others)
+            found[i] = _find_last_append_of_prefix(lists, orders, i, others)
         while before >= 0 and not lists.reads[before]:
             before = lists.previous[before]
         left[i] = own if mine else last if seen[i] >= 0 else left[before]
@@ -133,7 +133,7 @@ def find_observed_versions(
 
 
 @njit(cache=True, nogil=True)
-def _find_append_that_reached_length(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
+def _find_last_append_of_prefix(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
     """Return the append that brought a list to `length` elements. The list is the one that read `i` accessed.
 
     Return NOTHING if `length` is 0, and UNKNOWN if no transaction appended the element at that position.

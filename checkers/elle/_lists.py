@@ -44,8 +44,8 @@ from splitbrain.checkers.elle._findings import (
     INCOMPATIBLE,
     INTERNAL,
     LOST_UPDATE,
-    Findings,
-    record_finding,
+    NonCycleAnomalyTable,
+    record_anomaly,
 )
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, KINDS, LINK, NONE, READ_COMMITTED, RW, WR, WW
 from splitbrain.checkers.elle._index import find_writer
@@ -267,7 +267,7 @@ def find_committed_transactions(
 
 @njit(cache=True, nogil=True)
 def record_non_cycle_anomalies(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable
 ) -> None:
     """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
     last_seen_by = np.full(len(lists.key), -1, np.int64)
@@ -279,52 +279,52 @@ def record_non_cycle_anomalies(
             _record_future_read(lists, orders, seen, findings, i)
             continue
         if is_internally_inconsistent(lists, i):
-            record_finding(findings, INTERNAL, i, lists.previous[i])
+            record_anomaly(findings, INTERNAL, i, lists.previous[i])
         if seen[i] == -2:
             continue
         if seen[i] == -1:
-            record_finding(findings, INCOMPATIBLE, i, orders.longest[k])
+            record_anomaly(findings, INCOMPATIBLE, i, orders.longest[k])
             _record_anomalies_of_non_prefix_read(lists, findings, i, last_seen_by)
             continue
         at = orders.first[k]
         if seen[i] > orders.garbage[k]:
-            record_finding(findings, GARBAGE, i, orders.garbage[k])
+            record_anomaly(findings, GARBAGE, i, orders.garbage[k])
         if seen[i] > orders.duplicate[k]:
-            record_finding(findings, DUPLICATE, i, orders.duplicate[k])
+            record_anomaly(findings, DUPLICATE, i, orders.duplicate[k])
         else:
             _record_duplicated_own_append(lists, orders, seen, findings, i)
         if seen[i] > orders.failure[k]:
-            record_finding(findings, G1A, i, orders.order[at + orders.failure[k]])
+            record_anomaly(findings, G1A, i, orders.order[at + orders.failure[k]])
         if seen[i] > orders.torn[k]:
-            record_finding(findings, INCOMPATIBLE, i, orders.order[at + orders.torn[k]])
+            record_anomaly(findings, INCOMPATIBLE, i, orders.order[at + orders.torn[k]])
         if seen[i] > 0:
             append = orders.order[at + seen[i] - 1]
             if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
-                record_finding(findings, G1B, i, append)
+                record_anomaly(findings, G1B, i, append)
     _record_dirty_and_lost_updates(lists, orders, seen, findings)
 
 
 @njit(cache=True, nogil=True)
 def _record_future_read(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable, i: int
 ) -> None:
     """Record a future-read anomaly if the element of append `i` was read earlier in the same transaction."""
     j = lists.previous[i]
     while j >= 0:
         if lists.reads[j] and 0 <= orders.position[i] < seen[j]:
-            record_finding(findings, FUTURE_READ, j, i)
+            record_anomaly(findings, FUTURE_READ, j, i)
             return
         if seen[j] == -1:
             for at in range(lists.low[j], lists.high[j]):
                 if lists.elements[at] == lists.value[i]:
-                    record_finding(findings, FUTURE_READ, j, i)
+                    record_anomaly(findings, FUTURE_READ, j, i)
                     return
         j = lists.previous[j]
 
 
 @njit(cache=True, nogil=True)
 def _record_duplicated_own_append(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable, i: int
 ) -> None:
     """Record a duplicate-elements anomaly if read `i` shows one of its transaction's own appends twice.
 
@@ -335,14 +335,14 @@ def _record_duplicated_own_append(
         if not lists.reads[j] and 0 <= orders.position[j] < seen[i]:
             for at in range(lists.low[i] + seen[i], lists.high[i]):
                 if lists.elements[at] == lists.value[j]:
-                    record_finding(findings, DUPLICATE, i, orders.position[j])
+                    record_anomaly(findings, DUPLICATE, i, orders.position[j])
                     return
         j = lists.previous[j]
 
 
 @njit(cache=True, nogil=True)
 def _record_anomalies_of_non_prefix_read(
-    lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]
+    lists: ListColumns, findings: NonCycleAnomalyTable, i: int, last_seen_by: NDArray[np.int64]
 ) -> None:
     """Record the garbage, aborted, duplicate and intermediate elements of read `i` in `findings`.
 
@@ -355,20 +355,20 @@ def _record_anomalies_of_non_prefix_read(
     for at in range(lists.low[i], lists.high[i]):
         append = find_writer(lists.slots, lists.key, lists.value, k, lists.elements[at])
         if append < 0:
-            record_finding(findings, GARBAGE, i, at - lists.low[i])
+            record_anomaly(findings, GARBAGE, i, at - lists.low[i])
             continue
         if lists.failed[lists.of[append]]:
-            record_finding(findings, G1A, i, append)
+            record_anomaly(findings, G1A, i, append)
         if last_seen_by[append] == i:
-            record_finding(findings, DUPLICATE, i, at - lists.low[i])
+            record_anomaly(findings, DUPLICATE, i, at - lists.low[i])
         last_seen_by[append] = i
     if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
-        record_finding(findings, G1B, i, append)
+        record_anomaly(findings, G1B, i, append)
 
 
 @njit(cache=True, nogil=True)
 def _record_dirty_and_lost_updates(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable
 ) -> None:
     """Record the dirty-update and lost-update anomalies in `findings`.
 
@@ -387,14 +387,14 @@ def _record_dirty_and_lost_updates(
                     aborted = append
             elif lists.ok[lists.of[append]]:
                 if aborted >= 0:
-                    record_finding(findings, DIRTY_UPDATE, append, aborted)
+                    record_anomaly(findings, DIRTY_UPDATE, append, aborted)
                 aborted = -1
     reader = np.full(len(orders.order) + keys, -1, np.int64)
     for i in range(len(lists.key)):
         if seen[i] >= 0 and lists.previous[i] < 0 and lists.overwritten[i] >= 0:
             slot = orders.first[lists.key[i]] + lists.key[i] + seen[i]
             if reader[slot] >= 0:
-                record_finding(findings, LOST_UPDATE, i, reader[slot])
+                record_anomaly(findings, LOST_UPDATE, i, reader[slot])
             else:
                 reader[slot] = i
 

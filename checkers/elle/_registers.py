@@ -21,8 +21,8 @@ from splitbrain.checkers.elle._findings import (
     GARBAGE,
     INTERNAL,
     LOST_UPDATE,
-    Findings,
-    record_finding,
+    NonCycleAnomalyTable,
+    record_anomaly,
 )
 from splitbrain.checkers.elle._graph import WR
 from splitbrain.checkers.elle._index import find_writer
@@ -83,7 +83,7 @@ def find_committed_transactions(registers: RegisterColumns, saw: NDArray[np.int6
 
 @njit(cache=True, nogil=True)
 def record_non_cycle_anomalies(
-    registers: RegisterColumns, saw: NDArray[np.int64], keys: int, findings: Findings
+    registers: RegisterColumns, saw: NDArray[np.int64], keys: int, findings: NonCycleAnomalyTable
 ) -> None:
     """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
     count = len(saw)
@@ -96,11 +96,11 @@ def record_non_cycle_anomalies(
         before = registers.previous[i]
         if before >= 0:
             if registers.value[before] != registers.value[i]:
-                record_finding(findings, INTERNAL, i, before)
+                record_anomaly(findings, INTERNAL, i, before)
         elif registers.overwritten[i] >= 0 and saw[i] != NOWHERE:
             slot = saw[i] if saw[i] >= 0 else count + registers.key[i]
             if reader[slot] >= 0:
-                record_finding(findings, LOST_UPDATE, i, reader[slot])
+                record_anomaly(findings, LOST_UPDATE, i, reader[slot])
             else:
                 reader[slot] = i
             final = registers.overwritten[i]
@@ -108,20 +108,20 @@ def record_non_cycle_anomalies(
                 final = registers.overwritten[final]
             older[final] = saw[i]
         if saw[i] == NOWHERE:
-            record_finding(findings, GARBAGE, i, -1)
+            record_anomaly(findings, GARBAGE, i, -1)
         elif saw[i] >= 0:
             mine = registers.of[saw[i]] == registers.of[i]
             if registers.failed[registers.of[saw[i]]]:
-                record_finding(findings, G1A, i, saw[i])
+                record_anomaly(findings, G1A, i, saw[i])
             if mine and saw[i] > i:
-                record_finding(findings, FUTURE_READ, i, saw[i])
+                record_anomaly(findings, FUTURE_READ, i, saw[i])
             if not mine and registers.overwritten[saw[i]] >= 0:
-                record_finding(findings, G1B, i, saw[i])
+                record_anomaly(findings, G1B, i, saw[i])
     _record_cyclic_versions(older, findings)
 
 
 @njit(cache=True, nogil=True)
-def _record_cyclic_versions(older: NDArray[np.int64], findings: Findings) -> None:
+def _record_cyclic_versions(older: NDArray[np.int64], findings: NonCycleAnomalyTable) -> None:
     """Record a cyclic-versions anomaly wherever a register's values overwrite each other in a circle.
 
     `older[w]` is the write that write w is known to have overwritten, because w's transaction read it first.
@@ -133,7 +133,7 @@ def _record_cyclic_versions(older: NDArray[np.int64], findings: Findings) -> Non
             visited[at] = start
             at = older[at]
         if at >= 0 and visited[at] == start and older[start] >= 0:
-            record_finding(findings, CYCLIC_VERSIONS, at, older[at])
+            record_anomaly(findings, CYCLIC_VERSIONS, at, older[at])
 
 
 @njit(cache=True, nogil=True)

@@ -111,7 +111,9 @@ class ScanState(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def scan(tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict: bool) -> tuple[int, int]:
+def parse_history_chunk(
+    tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict: bool
+) -> tuple[int, int]:
     """Parse the events in `data[:size]`, a piece of a history file, and append them to `tape`.
 
     `base` is the piece's byte offset in the file. With `strict`, the events' indices must be 0, 1, 2, ... and

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle._inference import Chains, ReadTable, WritersByKey
+from splitbrain.checkers.elle._inference import ReadTable, TransactionChains, WritersByKey
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING = -1
@@ -29,7 +29,7 @@ NOTHING = -1
 violation."""
 
 
-class CommitEdges(NamedTuple):
+class CommitOrderEdges(NamedTuple):
     """Edges of the form "transaction `source` committed before `target`", each with the read that
     implies it.
     """
@@ -43,21 +43,21 @@ class CommitEdges(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def allocate_commit_edges(room: int) -> CommitEdges:
-    return CommitEdges(
+def allocate_commit_order_edges(room: int) -> CommitOrderEdges:
+    return CommitOrderEdges(
         np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int64), np.zeros(1, np.int64)
     )
 
 
 @njit(cache=True, nogil=True)
-def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges:
+def _append_edge(older: CommitOrderEdges, source: int, target: int, read: int) -> CommitOrderEdges:
     """Append the edge from `source` to `target`, which `read` implies, to `older`. Return that table.
 
     If the table is full, the edge is appended to a larger copy, and the copy is returned.
     """
     at = older.used[0]
     if at == len(older.source):
-        more = allocate_commit_edges(2 * at + 16)
+        more = allocate_commit_order_edges(2 * at + 16)
         more.source[:at], more.target[:at], more.read[:at] = older.source, older.target, older.read
         more.used[0] = at
         older = more
@@ -67,14 +67,14 @@ def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> Com
 
 
 @njit(cache=True, nogil=True)
-def infer_atomic_visibility_edges(reads: ReadTable, writers: WritersByKey, at_once: bool) -> CommitEdges:
+def infer_atomic_visibility_edges(reads: ReadTable, writers: WritersByKey, at_once: bool) -> CommitOrderEdges:
     """Infer the order of commits from the rule that a reader sees all of a transaction's writes or none.
 
     For example, if R read x from W and y from V, and V also wrote x, then V committed before W. With
     `at_once` (read atomic), the order of R's two reads does not matter. Without it (monotonic atomic view),
     the edge is inferred only if R read x after y.
     """
-    older = allocate_commit_edges(len(reads.key) + 16)
+    older = allocate_commit_order_edges(len(reads.key) + 16)
     later = np.full(len(writers.segments) - 1, -1, np.int64)  # by key, the next read of the transaction
     keys = np.empty(len(reads.key), np.int64)
     newest = np.full(len(writers.begin), -1, np.int64)  # by writer, the last reader that was looked at
@@ -117,13 +117,13 @@ def infer_atomic_visibility_edges(reads: ReadTable, writers: WritersByKey, at_on
 
 @njit(cache=True, nogil=True)
 def _add_edges_from_observed_writer(
-    older: CommitEdges,
+    older: CommitOrderEdges,
     reads: ReadTable,
     writers: WritersByKey,
     i: int,
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
-) -> CommitEdges:
+) -> CommitOrderEdges:
     """Add the commit-order edges that follow because read `i` saw a write of some transaction W.
 
     The reader then sees all of W's writes. So if it also read another key that W wrote, and got the value of
@@ -147,13 +147,15 @@ def _add_edges_from_observed_writer(
 
 
 @njit(cache=True, nogil=True)
-def infer_session_edges(reads: ReadTable, writers: WritersByKey, chains: Chains) -> CommitEdges:
+def infer_session_edges(
+    reads: ReadTable, writers: WritersByKey, chains: TransactionChains
+) -> CommitOrderEdges:
     """Infer commit-order edges from the rule that a transaction sees all earlier transactions of its client.
 
     So if the client wrote a key and later read it from a different transaction, the client's write committed
     first. `chains` has each client's transactions in order.
     """
-    older = allocate_commit_edges(len(reads.key) + 16)
+    older = allocate_commit_order_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
@@ -165,7 +167,9 @@ def infer_session_edges(reads: ReadTable, writers: WritersByKey, chains: Chains)
 
 
 @njit(cache=True, nogil=True)
-def fill_session_clocks(reads: ReadTable, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_session_clocks(
+    reads: ReadTable, chains: TransactionChains, block: int, clock: NDArray[np.int32]
+) -> None:
     """Compute a vector clock for each transaction: the latest transaction that it knows from each client.
 
     Transaction t knows the transactions that it reads from, and those that its own client read from earlier.
@@ -193,13 +197,13 @@ def fill_session_clocks(reads: ReadTable, chains: Chains, block: int, clock: NDA
 
 @njit(cache=True, nogil=True)
 def add_edges_from_vector_clocks(
-    older: CommitEdges,
+    older: CommitOrderEdges,
     reads: ReadTable,
     writers: WritersByKey,
-    chains: Chains,
+    chains: TransactionChains,
     block: int,
     clock: NDArray[np.int32],
-) -> CommitEdges:
+) -> CommitOrderEdges:
     """Add edges which say that the write that a reader saw committed after all other writes visible to it.
 
     Only writes of the key that was read count. `chains` partitions the transactions into ordered sequences,
@@ -223,8 +227,8 @@ def add_edges_from_vector_clocks(
 
 @njit(cache=True, nogil=True)
 def _add_edge_from_last_visible_writer(
-    older: CommitEdges, reads: ReadTable, writers: WritersByKey, i: int, s: int, until: int
-) -> CommitEdges:
+    older: CommitOrderEdges, reads: ReadTable, writers: WritersByKey, i: int, s: int, until: int
+) -> CommitOrderEdges:
     """Add an edge from the last writer visible to read `i` to the writer whose value the read returned.
 
     The candidates are group `s` of `writers`: the writers of the read's key within one ordered sequence of

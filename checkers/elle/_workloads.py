@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._history import HistoryWithDependencies
 from splitbrain.checkers.elle.transactions import Transactions, Workload
 
 
-def find_dependencies(transactions: Transactions, workload: Workload, infers: bool = False) -> History:
+def find_dependencies(
+    transactions: Transactions, workload: Workload, infers: bool = False
+) -> HistoryWithDependencies:
     """Find the dependencies between the transactions. With `infers`, also infer the order of register
     writes."""
     if workload == "list-append":
-        from splitbrain.checkers.elle.lists import ListAppend
+        from splitbrain.checkers.elle.lists import ListAppendHistory
 
-        return ListAppend.from_transactions(transactions)
-    from splitbrain.checkers.elle.registers import RwRegister
+        return ListAppendHistory.from_transactions(transactions)
+    from splitbrain.checkers.elle.registers import RwRegisterHistory
 
-    return RwRegister.from_transactions(transactions, infers)
+    return RwRegisterHistory.from_transactions(transactions, infers)

@@ -31,7 +31,7 @@ class WriteIndex(NamedTuple):
 
 def index_writes(transactions: Transactions) -> WriteIndex:
     """Index all writes. Raises BrokenHistory if a value is written to a key twice."""
-    of = transactions.writers.astype(np.int32)
+    of = transactions.owning_transactions.astype(np.int32)
     reads = transactions.kind == READ
     failed = transactions.outcome == FAIL
     slots, first, second = _index.build_write_table(

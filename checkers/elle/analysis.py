@@ -2,24 +2,34 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers.elle._analysis import EVIDENCE_MAX, Analysis, Options, analyse_with_decider
-from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._analysis import EVIDENCE_MAX, Analysis, Options, analyse_transactions
+from splitbrain.checkers.elle._history import HistoryWithDependencies
 from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.transactions import Transactions, Workload
 
-__all__ = ["EVIDENCE_MAX", "Analysis", "History", "Options", "analyse", "find_dependencies", "history_of"]
+__all__ = [
+    "EVIDENCE_MAX",
+    "Analysis",
+    "History",
+    "HistoryWithDependencies",
+    "Options",
+    "analyse",
+    "find_dependencies",
+    "history_of",
+]
 
 
 def analyse(transactions: Transactions, workload: Workload, options: Options | None = None) -> Analysis:
     """Check a history of transactions for isolation anomalies, and against the models in `options`.
 
     Raises NotTransactions if the transactions do not belong to `workload`, BrokenHistory if the history is
-    malformed, and consistency.UnknownName for an unknown model or anomaly.
+    malformed, and consistency.UnknownModelOrAnomaly for an unknown model or anomaly.
     """
-    from splitbrain.checkers.elle.decision import Decisions  # Numba is slow to import
+    from splitbrain.checkers.elle.decision import ConsistencyModelChecker  # Numba is slow to import
 
-    return analyse_with_decider(Decisions, transactions, workload, options or Options())
+    return analyse_transactions(ConsistencyModelChecker, transactions, workload, options or Options())
 
 
 # Earlier names.
 history_of = find_dependencies
+History = HistoryWithDependencies

@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.checkers.elle import consistency, picture
 from splitbrain.checkers.elle.analysis import Analysis
-from splitbrain.checkers.elle.cases import Case
+from splitbrain.checkers.elle.cases import AnomalyCase
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.harness.history import FAIL, OK
 
@@ -42,7 +42,7 @@ def to_elle_json(analysis: Analysis) -> dict[str, Any]:
     return result | {"verdict": msgspec.to_builtins(analysis.verdict())}
 
 
-def _case_to_json(case: Case) -> dict[str, Any]:
+def _case_to_json(case: AnomalyCase) -> dict[str, Any]:
     ops = [_operation_to_json(case.columns, one) for one in case.transactions]
     if not case.edges:
         return {"type": case.type, "ops": ops, "why": case.summary}
@@ -54,7 +54,7 @@ def _case_to_json(case: Case) -> dict[str, Any]:
 
 
 def _operation_to_json(transactions: Transactions, transaction: int) -> dict[str, Any]:
-    event = transactions.event_index(transaction)
+    event = transactions.get_last_event_index(transaction)
     outcome = {OK: "ok", FAIL: "fail"}.get(int(transactions.outcome[transaction]), "info")
     return {
         "index": event,
@@ -62,11 +62,11 @@ def _operation_to_json(transactions: Transactions, transaction: int) -> dict[str
         "type": outcome,
         "process": int(transactions.process[transaction]),
         "f": "txn",
-        "value": transactions.micro_operations(transaction),
+        "value": transactions.decode_micro_operations(transaction),
     }
 
 
-def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
+def write_anomaly_artifacts(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
     """Write explanations and diagrams of the forbidden anomalies into `directory`. Raises OSError."""
     for name in analysis.broken:
         cases = analysis.cases[name]
@@ -78,13 +78,13 @@ def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
         for number, case in enumerate(cases):
             if not case.edges:
                 continue
-            drawn = picture.cycle_svg(case)
+            drawn = picture.draw_cycle_svg(case)
             if len(drawn.encode()) <= picture_bytes_max:
                 (directory / name).mkdir(exist_ok=True)
                 (directory / name / f"{number}.svg").write_text(drawn, encoding="utf-8")
 
 
-def _format_case(case: Case) -> str:
+def _format_case(case: AnomalyCase) -> str:
     """Return the summary of a case with one sentence per line."""
     return case.summary.replace("; ", ";\n").replace(". T", ".\nT").replace(". So each", ".\nSo each")
 
@@ -92,3 +92,4 @@ def _format_case(case: Case) -> str:
 # Earlier names.
 as_elle = to_elle_json
 UNSURE = SEARCH_TIMEOUT
+write = write_anomaly_artifacts

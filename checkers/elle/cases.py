@@ -12,15 +12,20 @@ from typing import Any, Protocol
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.elle import _findings
 from splitbrain.checkers.elle._findings import NAMES
-from splitbrain.checkers.elle.cycles import Cycle, Step
+from splitbrain.checkers.elle.cycles import Cycle, CycleStep
 from splitbrain.checkers.elle.graph import KIND_NAMES
 from splitbrain.checkers.elle.transactions import LACKS_INITIAL, READ, Transactions
-from splitbrain.checkers.elle.words import Reason, TransactionNames, transaction_text, value_text
+from splitbrain.checkers.elle.words import (
+    EdgeExplanation,
+    TransactionNames,
+    describe_transaction,
+    format_transaction_value,
+)
 from splitbrain.harness.verdict import Evidence
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Case:
+class AnomalyCase:
     """One example of an anomaly. Cases are compared by identity, because they hold numpy arrays."""
 
     columns: Transactions
@@ -31,11 +36,11 @@ class Case:
     """The transactions involved, in cycle order if they form a cycle."""
     edges: tuple[str, ...] = ()
     """The kind of the edge from each transaction to the next. The last edge leads back to the first."""
-    reasons: tuple[Reason, ...] = ()
+    reasons: tuple[EdgeExplanation, ...] = ()
     names: tuple[tuple[int, str], ...] = ()
     """The name, such as T1, of each transaction that the summary or the reasons mention."""
 
-    def evidence(self) -> Evidence:
+    def to_evidence(self) -> Evidence:
         columns = self.columns
         events = set()
         for transaction in {*self.transactions, *dict(self.names)}:
@@ -44,8 +49,8 @@ class Case:
         if self.edges:
             details["cycle"] = [
                 {
-                    "op": columns.event_index(transaction),
-                    "text": transaction_text(columns, transaction),
+                    "op": columns.get_last_event_index(transaction),
+                    "text": describe_transaction(columns, transaction),
                     "edge": edge,
                     "why": reason.why,
                 }
@@ -58,19 +63,22 @@ class Case:
             details=details,
         )
 
+    # Earlier names.
+    evidence = to_evidence
 
-class Explainer(Protocol):
+
+class EdgeExplainer(Protocol):
     """The protocol for explaining why one transaction precedes another."""
 
     @property
     def transactions(self) -> Transactions: ...
 
-    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason: ...
+    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation: ...
 
 
-def case_from_cycle(
-    explainer: Explainer, cycle: Cycle, preface: Callable[[TransactionNames], str] = lambda _: ""
-) -> Case:
+def build_cycle_case(
+    explainer: EdgeExplainer, cycle: Cycle, preface: Callable[[TransactionNames], str] = lambda _: ""
+) -> AnomalyCase:
     """Describe a dependency cycle as an example of its anomaly.
 
     `preface` is called with the transactions' names (T1, T2, ...), and returns the start of the summary.
@@ -87,8 +95,8 @@ def case_from_cycle(
         f"{names[one]} is before {names[other]}: {reason.why}"
         for one, other, reason in zip(around, following, reasons, strict=True)
     )
-    who = "; ".join(f"{name}: {transaction_text(columns, t)}" for t, name in names.items())
-    return Case(
+    who = "; ".join(f"{name}: {describe_transaction(columns, t)}" for t, name in names.items())
+    return AnomalyCase(
         columns=columns,
         type=cycle.type,
         summary=f"{preface(names)}{who}. {before}. So each would have to come before itself.",
@@ -99,8 +107,8 @@ def case_from_cycle(
     )
 
 
-def case_from_component(columns: Transactions, name: str, members: list[int]) -> Case:
-    return Case(
+def build_cyclic_component_case(columns: Transactions, name: str, members: list[int]) -> AnomalyCase:
+    return AnomalyCase(
         columns=columns,
         type=name,
         summary=f"among {len(members)} transactions that all depend on each other there is such a cycle; the "
@@ -112,12 +120,14 @@ def case_from_component(columns: Transactions, name: str, members: list[int]) ->
 # --- Anomalies that are not cycles ---------------------------------------------------------------------
 
 
-def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
+def build_non_cycle_cases(
+    columns: Transactions, findings: _findings.NonCycleAnomalyTable
+) -> dict[str, list[AnomalyCase]]:
     """Turn `findings` into a few explained examples of each anomaly, keyed by the anomaly's name.
 
     `findings` has the anomalies that are not dependency cycles, such as aborted reads.
     """
-    cases: dict[str, list[Case]] = {}
+    cases: dict[str, list[AnomalyCase]] = {}
     for kind, name in enumerate(NAMES):
         shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.EXAMPLES_MAX)].tolist()
         if shown:
@@ -138,13 +148,13 @@ class _NonCycleAnomaly:
         self.name = name
         self.micro = micro
         self.other = other
-        self.one = columns.transaction_of(micro)
+        self.one = columns.find_owning_transaction(micro)
         self.key = columns.keys[columns.key[micro]]
 
     def format_value(self, micro: int) -> str:
-        transaction = self.columns.transaction_of(micro)
+        transaction = self.columns.find_owning_transaction(micro)
         at = micro - int(self.columns.begin[transaction])
-        return value_text(self.columns.micro_operations(transaction)[at][2])
+        return format_transaction_value(self.columns.decode_micro_operations(transaction)[at][2])
 
     def format_element(self, at: int) -> str:
         """Format the element at position `at` of the list that was read."""
@@ -155,14 +165,18 @@ class _NonCycleAnomaly:
         return bool(self.columns.low[self.micro] >= 0)
 
     @property
-    def missing_initial_value(self) -> str:
+    def missing_initial_value_text(self) -> str:
         """The key's initial value as text, if the read should have shown it but did not. Otherwise ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
             gone = columns.elements[columns.low[self.micro] + self.other] == LACKS_INITIAL
-            return value_text([columns.decode_value(one) for one in columns.lists[key]]) if gone else ""
+            return (
+                format_transaction_value([columns.decode_value(one) for one in columns.lists[key]])
+                if gone
+                else ""
+            )
         missed = columns.initial.get(key) == columns.value[self.micro]
-        return value_text(columns.decode_value(columns.initial[key])) if missed else ""
+        return format_transaction_value(columns.decode_value(columns.initial[key])) if missed else ""
 
     @property
     def read_description(self) -> str:
@@ -170,113 +184,113 @@ class _NonCycleAnomaly:
 
     def describe_read(self, micro: int) -> str:
         """Describe a read: its process, event, key and value."""
-        columns, transaction = self.columns, self.columns.transaction_of(micro)
-        who = f"process {columns.process[transaction]} (event {columns.event_index(transaction)})"
+        columns, transaction = self.columns, self.columns.find_owning_transaction(micro)
+        who = f"process {columns.process[transaction]} (event {columns.get_last_event_index(transaction)})"
         return f"{who} read {self.key} = {self.format_value(micro)}"
 
-    def build_case(self, summary: str, *others: int) -> Case:
+    def build_case(self, summary: str, *others: int) -> AnomalyCase:
         chosen = sorted({self.one, *others})
-        return Case(self.columns, self.name, summary, tuple(chosen))
+        return AnomalyCase(self.columns, self.name, summary, tuple(chosen))
 
 
-def _build_internal_inconsistency_case(found: _NonCycleAnomaly) -> Case:
+def _build_internal_inconsistency_case(found: _NonCycleAnomaly) -> AnomalyCase:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
     return found.build_case(
         f"{found.read_description}, although the same transaction "
         f"had already {did} {found.format_value(found.other)}: "
-        f"{transaction_text(columns, found.one)}"
+        f"{describe_transaction(columns, found.one)}"
     )
 
 
-def _build_future_read_case(found: _NonCycleAnomaly) -> Case:
+def _build_future_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
     return found.build_case(
         f"{found.read_description}, and only after that did the "
         f"same transaction write {found.format_value(found.other)}: "
-        f"{transaction_text(found.columns, found.one)}"
+        f"{describe_transaction(found.columns, found.one)}"
     )
 
 
-def _build_aborted_read_case(found: _NonCycleAnomaly) -> Case:
-    writer = found.columns.transaction_of(found.other)
+def _build_aborted_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
+    writer = found.columns.find_owning_transaction(found.other)
     return found.build_case(
         f"{found.read_description}, in which {found.format_value(found.other)} "
         "comes from a transaction that failed: "
-        f"{transaction_text(found.columns, writer)}",
+        f"{describe_transaction(found.columns, writer)}",
         writer,
     )
 
 
-def _build_intermediate_read_case(found: _NonCycleAnomaly) -> Case:
-    writer = found.columns.transaction_of(found.other)
+def _build_intermediate_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
+    writer = found.columns.find_owning_transaction(found.other)
     return found.build_case(
         f"{found.read_description}: an intermediate state of another transaction, which wrote again after "
-        f"{found.format_value(found.other)}: {transaction_text(found.columns, writer)}",
+        f"{found.format_value(found.other)}: {describe_transaction(found.columns, writer)}",
         writer,
     )
 
 
-def _build_garbage_read_case(found: _NonCycleAnomaly) -> Case:
-    if first := found.missing_initial_value:
+def _build_garbage_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
+    if first := found.missing_initial_value_text:
         return found.build_case(f"{found.read_description}, although {found.key} held {first} at first")
     what = f"{found.format_element(found.other)}, " if found.is_list else ""
     return found.build_case(f"{found.read_description}: {what}which no transaction wrote")
 
 
-def _build_duplicate_element_case(found: _NonCycleAnomaly) -> Case:
+def _build_duplicate_element_case(found: _NonCycleAnomaly) -> AnomalyCase:
     return found.build_case(
         f"{found.read_description}, in which {found.format_element(found.other)} appears twice"
     )
 
 
-def _build_incompatible_order_case(found: _NonCycleAnomaly) -> Case:
+def _build_incompatible_order_case(found: _NonCycleAnomaly) -> AnomalyCase:
     if found.columns.kind[found.other] != READ:
-        writer = found.columns.transaction_of(found.other)
+        writer = found.columns.find_owning_transaction(found.other)
         return found.build_case(
             f"{found.read_description}, in which "
             f"{found.format_value(found.other)} does not directly follow its "
-            f"transaction's previous append: {transaction_text(found.columns, writer)}",
+            f"transaction's previous append: {describe_transaction(found.columns, writer)}",
             writer,
         )
     return found.build_case(
         f"{found.read_description}, and {found.describe_read(found.other)}: "
         "neither is a prefix of the other, so the list was "
         "not only appended to",
-        found.columns.transaction_of(found.other),
+        found.columns.find_owning_transaction(found.other),
     )
 
 
-def _build_dirty_update_case(found: _NonCycleAnomaly) -> Case:
-    aborted = found.columns.transaction_of(found.other)
+def _build_dirty_update_case(found: _NonCycleAnomaly) -> AnomalyCase:
+    aborted = found.columns.find_owning_transaction(found.other)
     return found.build_case(
         f"{found.key} has {found.format_value(found.micro)} after "
         f"{found.format_value(found.other)}, which comes from a "
-        f"transaction that failed: {transaction_text(found.columns, aborted)}",
+        f"transaction that failed: {describe_transaction(found.columns, aborted)}",
         aborted,
     )
 
 
-def _build_lost_update_case(found: _NonCycleAnomaly) -> Case:
-    other = found.columns.transaction_of(found.other)
+def _build_lost_update_case(found: _NonCycleAnomaly) -> AnomalyCase:
+    other = found.columns.find_owning_transaction(found.other)
     return found.build_case(
         f"two transactions both read {found.key} = "
         f"{found.format_value(found.micro)} and wrote {found.key} after "
-        f"that, so one did not see the other's update: {transaction_text(found.columns, other)}; "
-        f"{transaction_text(found.columns, found.one)}",
+        f"that, so one did not see the other's update: {describe_transaction(found.columns, other)}; "
+        f"{describe_transaction(found.columns, found.one)}",
         other,
     )
 
 
-def _build_cyclic_versions_case(found: _NonCycleAnomaly) -> Case:
+def _build_cyclic_versions_case(found: _NonCycleAnomaly) -> AnomalyCase:
     return found.build_case(
         f"{found.key} went from {found.format_value(found.other)} "
         f"to {found.format_value(found.micro)}, each written by a "
         f"transaction that had read the one before, and so on back to {found.format_value(found.other)}",
-        found.columns.transaction_of(found.other),
+        found.columns.find_owning_transaction(found.other),
     )
 
 
-_CASE_BUILDERS: dict[int, Callable[[_NonCycleAnomaly], Case]] = {
+_CASE_BUILDERS: dict[int, Callable[[_NonCycleAnomaly], AnomalyCase]] = {
     _findings.INTERNAL: _build_internal_inconsistency_case,
     _findings.FUTURE_READ: _build_future_read_case,
     _findings.G1A: _build_aborted_read_case,
@@ -291,6 +305,8 @@ _CASE_BUILDERS: dict[int, Callable[[_NonCycleAnomaly], Case]] = {
 
 
 # Earlier names.
-of_cycle = case_from_cycle
-of_component = case_from_component
-of_findings = cases_from_findings
+of_cycle = build_cycle_case
+of_component = build_cyclic_component_case
+of_findings = build_non_cycle_cases
+Case = AnomalyCase
+Explainer = EdgeExplainer

@@ -216,7 +216,7 @@ def _parse_options(parser: argparse.ArgumentParser, parsed: argparse.Namespace) 
     models, anomalies = _split_keywords(parsed.consistency_models), _split_keywords(parsed.anomalies)
     try:
         consistency.forbidden_anomalies(models, anomalies)
-    except consistency.UnknownName as error:
+    except consistency.UnknownModelOrAnomaly as error:
         parser.error(str(error))
     initial = INFER_INITIAL
     if parsed.initial is not None:
@@ -336,7 +336,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         return verdict, _verdict_to_elle_json(verdict)
     if options.directory is not None:
         many = len(options.files) > 1
-        artifacts.write(
+        artifacts.write_anomaly_artifacts(
             found, options.directory / Path(file).stem if many else options.directory, options.max_plot_bytes
         )
     return found.verdict(), artifacts.to_elle_json(found)

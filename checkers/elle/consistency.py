@@ -215,16 +215,16 @@ _EVERY = {name for names in FORBIDS.values() for name in names}
 ANOMALIES = tuple(sorted({*ANOMALY_IMPLIES, *_EVERY}))
 
 
-class UnknownName(ValueError):
+class UnknownModelOrAnomaly(ValueError):
     """The name of a consistency model or an anomaly is unknown. The message lists the valid names."""
 
 
 def canonical_model_name(name: str) -> str:
-    """Return the canonical name of a model. Raises UnknownName."""
+    """Return the canonical name of a model. Raises UnknownModelOrAnomaly."""
     known = SYNONYMS.get(name, name)
     if known not in WEAKER:
         names = ", ".join(sorted({*MODELS, *SYNONYMS}))
-        raise UnknownName(f"no consistency model {name!r}; there are {names}")
+        raise UnknownModelOrAnomaly(f"no consistency model {name!r}; there are {names}")
     return known
 
 
@@ -232,11 +232,11 @@ def forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) ->
     """Return the names of all anomalies that make a history invalid.
 
     These are the anomalies that violate one of `models`, those in `anomalies`, and those that imply one in
-    `anomalies`. Raises UnknownName.
+    `anomalies`. Raises UnknownModelOrAnomaly.
     """
     direct = set(anomalies)
     if strange := direct - set(ANOMALIES):
-        raise UnknownName(f"no anomaly {min(strange)!r}; there are {', '.join(ANOMALIES)}")
+        raise UnknownModelOrAnomaly(f"no anomaly {min(strange)!r}; there are {', '.join(ANOMALIES)}")
     for name in _find_reachable_names(map(canonical_model_name, models), WEAKER):
         direct.update(FORBIDS.get(name, ()))
     return _find_reachable_names(direct, _IMPLIED_BY)
@@ -296,3 +296,4 @@ forbidden = forbidden_anomalies
 weaker = implied_models
 implied = implied_anomalies
 boundary = ruled_out_models
+UnknownName = UnknownModelOrAnomaly

@@ -77,7 +77,7 @@ _REQUIRED_EDGES = {
 }
 
 
-def anomaly_name(family: str, level: int) -> str:
+def format_cycle_anomaly_name(family: str, level: int) -> str:
     """Return Elle's name for a type of cycle, such as "G-single-item-realtime".
 
     `family` is the base type, such as "G-single". `level` 1 adds the suffix "-process", and 2 adds
@@ -89,11 +89,13 @@ def anomaly_name(family: str, level: int) -> str:
 
 def list_anomalies_needing_write_order() -> list[str]:
     """Return the names of the cycle anomalies whose detection can depend on inferring the order of writes."""
-    return [anomaly_name(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))]
+    return [
+        format_cycle_anomaly_name(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))
+    ]
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class CycleStep:
     """One edge of a dependency cycle.
 
     It has the transaction that the edge leaves, the edge's `kind`, such as ww, and its `premise`: the
@@ -110,12 +112,12 @@ class Step:
 class Cycle:
     type: str
     level: int
-    steps: tuple[Step, ...]
+    steps: tuple[CycleStep, ...]
     """The edges, starting at the transaction that began first."""
 
 
 @dataclass(slots=True)
-class Cycles:
+class CycleSearchResult:
     """The result of searching one dependency graph for cycles."""
 
     cycles: list[Cycle] = field(default_factory=list)
@@ -141,7 +143,9 @@ def find_transactions_on_cycles(graph: Graph) -> NDArray[np.int64]:
     return np.flatnonzero((np.bincount(component, minlength=count)[component] > 1)[: graph.transactions])
 
 
-def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known) -> Cycles:
+def find_cycles(
+    graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known
+) -> CycleSearchResult:
     """Find short examples of each type of cycle (G0, G1c, G-single, ...) in a dependency graph.
 
     - `level` says what `graph` has besides data dependencies: nothing (0), process order (1) or real-time
@@ -153,7 +157,7 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
       repeated. It is updated.
     """
     parts = _CyclicComponents(graph)
-    found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
+    found = CycleSearchResult(components=len(parts.bounds) - 1, largest=parts.largest)
     exists = {family: parts.mark_components_with_cycle(family) for family in FAMILIES if family != "G-single"}
     searched = set(range(min(len(parts.bounds) - 1, COMPONENTS_MAX)))
     for having in exists.values():  # also show the kinds that only larger components have
@@ -179,7 +183,7 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
     # A component with a G-nonadjacent cycle that was not searched may also have a G-single.
     left = set(np.flatnonzero(exists["G-nonadjacent"]).tolist()) - searched
     if left and not _is_implied_by_reported_cycle("G-single", level, seen):
-        found.unsure.append(anomaly_name("G-single", level))
+        found.unsure.append(format_cycle_anomaly_name("G-single", level))
     return found
 
 
@@ -191,7 +195,9 @@ def _is_implied_by_reported_cycle(family: str, level: int, seen: set[str]) -> bo
     same or a lower level. For example, G0 makes G1c-realtime redundant.
     """
     worse = FAMILIES[: FAMILIES.index(family) + 1]
-    return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
+    return bool(
+        seen.intersection(format_cycle_anomaly_name(one, at) for one in worse for at in range(level + 1))
+    )
 
 
 def _search_component_for_cycles(
@@ -202,13 +208,13 @@ def _search_component_for_cycles(
     steps_max: int,
     inferred_effort: int,
     shown: dict[str, int],
-    found: Cycles,
+    found: CycleSearchResult,
 ) -> None:
     """Search one strongly connected component for an example of each cycle type in `families`, such as "G1c".
 
     The component is number `part` of `parts`. The most severe type is tried first, and a search examines
     about `steps_max` edges at most. Each cycle is added to `found`, named for the graph's `level` (see
-    `anomaly_name`).
+    `format_cycle_anomaly_name`).
 
     `shown` maps the anomalies already reported for the component to the lengths of their cycles, and is
     updated. An inferred edge counts as `inferred_effort` edges. A type that those anomalies imply is reported
@@ -217,7 +223,7 @@ def _search_component_for_cycles(
     here: set[str] = set()
     steps = steps_max
     for family in families:
-        name = anomaly_name(family, level)
+        name = format_cycle_anomaly_name(family, level)
         if name in implied_anomalies(here):
             continue
         easier_than = min(
@@ -238,7 +244,7 @@ def _search_component_for_cycles(
         steps = steps or steps_max
 
 
-def _has_process_or_realtime_edge(steps: tuple[Step, ...], level: int) -> bool:
+def _has_process_or_realtime_edge(steps: tuple[CycleStep, ...], level: int) -> bool:
     """Return whether the cycle `steps` has a process edge, if `level` is 1, or a real-time edge, if it is 2.
 
     The result is always True for level 0, whose graph has only data dependencies.
@@ -247,7 +253,7 @@ def _has_process_or_realtime_edge(steps: tuple[Step, ...], level: int) -> bool:
     return order is None or any(step.kind == order for step in steps)
 
 
-def _score_cycle_complexity(steps: tuple[Step, ...], inferred: int) -> int:
+def _score_cycle_complexity(steps: tuple[CycleStep, ...], inferred: int) -> int:
     """Return how hard the cycle is for a person to follow: its length, with inferred edges weighted more.
 
     Each inferred edge counts as `inferred` edges.
@@ -306,7 +312,7 @@ class _CyclicComponents:
             return np.zeros(0, np.bool_)
         return np.logical_or.reduceat(cyclic, starts)
 
-    def find_shortest_cycle(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
+    def find_shortest_cycle(self, family: str, part: int, steps: int) -> tuple[tuple[CycleStep, ...], int]:
         """Find a shortest cycle of the type `family`, such as "G1c", in the component with the number `part`.
 
         The search may examine about `steps` edges. Return the cycle, or () if none was found, and how much of
@@ -329,22 +335,22 @@ class _CyclicComponents:
 
     def _convert_edges_to_cycle_steps(
         self, rows: _graph.SparseGraph, edges: NDArray[np.int64], doubled: bool
-    ) -> tuple[Step, ...]:
-        """Convert a cycle of `edges` in the graph `rows` to one `Step` per transaction on the cycle.
+    ) -> tuple[CycleStep, ...]:
+        """Convert a cycle of `edges` in the graph `rows` to one `CycleStep` per transaction on the cycle.
 
         Nodes that are not transactions are skipped. `doubled` says that `rows` has two nodes for each
         original node (see `_graph.build_snapshot_isolation_graph`).
         """
-        steps: list[Step] = []
+        steps: list[CycleStep] = []
         for at in edges.tolist():
             node = self.nodes[rows.origin[at] // (2 if doubled else 1)]
             kind, premise = divmod(int(rows.how[at]), KINDS)[::-1]
             if kind != LINK:
-                steps.append(Step(int(node), kind, premise))
+                steps.append(CycleStep(int(node), kind, premise))
         return normalize_cycle(steps)
 
 
-def normalize_cycle(steps: list[Step]) -> tuple[Step, ...]:
+def normalize_cycle(steps: list[CycleStep]) -> tuple[CycleStep, ...]:
     """Return the cycle in a canonical form for reports.
 
     Runs of process edges and of real-time edges are merged, and the cycle starts at the transaction that
@@ -353,9 +359,9 @@ def normalize_cycle(steps: list[Step]) -> tuple[Step, ...]:
     return tuple(_rotate_to_first_transaction(_merge_process_and_realtime_edges(steps)))
 
 
-def _merge_process_and_realtime_edges(steps: list[Step]) -> list[Step]:
+def _merge_process_and_realtime_edges(steps: list[CycleStep]) -> list[CycleStep]:
     """Merge consecutive process edges, and consecutive real-time edges, since both orders are transitive."""
-    kept: list[Step] = []
+    kept: list[CycleStep] = []
     for step in steps:
         if kept and step.kind in (PROCESS, REALTIME) and kept[-1].kind == step.kind:
             continue
@@ -365,7 +371,7 @@ def _merge_process_and_realtime_edges(steps: list[Step]) -> list[Step]:
     return kept
 
 
-def _rotate_to_first_transaction(steps: list[Step]) -> Iterator[Step]:
+def _rotate_to_first_transaction(steps: list[CycleStep]) -> Iterator[CycleStep]:
     at = min(range(len(steps)), key=lambda i: steps[i].transaction, default=0)
     yield from steps[at:]
     yield from steps[:at]
@@ -377,7 +383,9 @@ around = normalize_cycle
 
 # Earlier names.
 EASY = EASY_EFFORT_MAX
-type_of = anomaly_name
+type_of = format_cycle_anomaly_name
 inferable = list_anomalies_needing_write_order
 members = find_transactions_on_cycles
 find = find_cycles
+Step = CycleStep
+Cycles = CycleSearchResult

@@ -6,19 +6,24 @@ The table in `checkers.elle.rules` has the method for each model.
 from __future__ import annotations
 
 from splitbrain.checkers.elle import prefix, rules
-from splitbrain.checkers.elle._decisions import HOLDS, Decision, DirectDecisions
+from splitbrain.checkers.elle._decisions import HOLDS, BaseConsistencyModelChecker, ModelCheckResult
 
-__all__ = ["HOLDS", "Decision", "Decisions"]
+__all__ = ["HOLDS", "ConsistencyModelChecker", "Decision", "Decisions", "ModelCheckResult"]
 
 
-class Decisions(DirectDecisions):
+class ConsistencyModelChecker(BaseConsistencyModelChecker):
     """Checks any consistency model against one history, and caches the results.
 
-    It extends `DirectDecisions` with prefix consistency, which is checked on a transformed copy of the
-    history.
+    It extends `BaseConsistencyModelChecker` with prefix consistency, which is checked on a transformed copy
+    of the history.
     """
 
-    def _check_model_uncached(self, model: str) -> Decision:
+    def _check_model_uncached(self, model: str) -> ModelCheckResult:
         if rules.RULES[model].method == "split transactions" and not self.acyclic:
-            return Decision(*prefix.find_violations(self.history))
+            return ModelCheckResult(*prefix.find_violations(self.history))
         return super()._check_model_uncached(model)
+
+
+# Earlier names.
+Decisions = ConsistencyModelChecker
+Decision = ModelCheckResult

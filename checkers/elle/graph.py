@@ -19,7 +19,7 @@ LEVELS = ("", "-process", "-realtime")
 order."""
 
 
-def highest_level(anomalies: Iterable[str]) -> int:
+def find_graph_level_for_anomalies(anomalies: Iterable[str]) -> int:
     """Return the level of dependency graph that is needed to find all these anomalies.
 
     Level 0 has only data dependencies, level 1 adds process order, and level 2 adds real-time order.
@@ -69,7 +69,7 @@ class Graph:
     only = select_edges
 
 
-def with_order_edges(
+def add_process_or_realtime_edges(
     graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]
 ) -> Graph:
     """Return `graph` with edges added for process order if `level` is 1, or for real-time order if it is 2.
@@ -94,10 +94,11 @@ def with_order_edges(
         invoke = np.where(happened, transactions.invoke, -1)
         complete = np.where(transactions.outcome == OK, transactions.complete, -1)  # others may commit later
         used, nodes = _graph.add_real_time_edges(
-            transactions.events, invoke, complete, nodes, source, target, edge
+            transactions.event_count, invoke, complete, nodes, source, target, edge
         )
     return graph.with_edges(Graph(count, nodes, source[:used], target[:used], edge[:used]))
 
 
 # Earlier names.
-with_order = with_order_edges
+with_order = add_process_or_realtime_edges
+highest_level = find_graph_level_for_anomalies

@@ -11,7 +11,7 @@ Rules
    combined constraints do, because one order of versions must satisfy them all.
 5. Each read may go to a different server. So a read must reflect the predecessors of a write on other keys
    only if a read guarantee is promised too. The guarantees then add up to PRAM or, with all four, to causal
-   consistency of the individual operations (`check_across_keys`).
+   consistency of the individual operations (`check_guarantees_across_keys`).
 
 A client is a process, and its operations count equally within and across transactions. Values of failed or
 unfinished transactions are ordinary versions, because isolation is a separate property.
@@ -42,11 +42,11 @@ from splitbrain.checkers.elle._guarantees import (
     WRITES_FOLLOW_READS,
     VersionConstraints,
 )
-from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._history import HistoryWithDependencies
 from splitbrain.checkers.elle._workloads import find_dependencies
-from splitbrain.checkers.elle.cases import Case
+from splitbrain.checkers.elle.cases import AnomalyCase
 from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions
-from splitbrain.checkers.elle.words import value_text
+from splitbrain.checkers.elle.words import format_transaction_value
 from splitbrain.checkers.linearizability._zones import intern_values
 from splitbrain.harness.history import FAIL, INFO, OK
 
@@ -72,7 +72,9 @@ OF_READS = {"read-your-writes", "monotonic-reads"}
 OF_PRAM = OF_READS | {"monotonic-writes"}
 
 
-def find_violations(history: History, models: Collection[str]) -> dict[str, list[Case]]:
+def find_violations(
+    history: HistoryWithDependencies, models: Collection[str]
+) -> dict[str, list[AnomalyCase]]:
     """Check that the history satisfies all the session guarantees in `models`, such as "monotonic-reads".
 
     Return {} if it does. Otherwise return {anomaly name: examples}. The anomaly is named after the first
@@ -82,9 +84,9 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
     transactions = history.transactions
     if not len(transactions.kind):
         return {}
-    of = transactions.writers
+    of = transactions.owning_transactions
     process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
-    observed = history.observed_versions()
+    observed = history.find_observed_versions()
     writes = (transactions.kind != READ) & history.happened[of]
     place = intern_values(process[of].astype(np.int32), transactions.key)
     made = _guarantees.find_version_constraints(
@@ -100,7 +102,7 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
         )
     else:
         demanded.append(OWN)  # rule 1
-    edges = _add_unconditional_constraints(
+    edges = _add_initial_state_and_list_order_constraints(
         _select_constraints_by_reason(made, demanded), observed, len(transactions.kind)
     )
     if len(transactions.keys) > 1:
@@ -119,7 +121,9 @@ def find_model_implying_guarantees(models: Collection[str]) -> str:
     return "causal" if "writes-follow-reads" in models else "PRAM"
 
 
-def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
+def check_guarantees_across_keys(
+    history: HistoryWithDependencies, models: Collection[str]
+) -> tuple[dict[str, list[AnomalyCase]], str]:
     """Check that the session guarantees in `models` also hold between operations on different keys.
 
     Each read and write is treated as its own transaction, and checked against the model that
@@ -130,7 +134,7 @@ def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[s
 
     model = find_model_implying_guarantees(models)
     transactions = history.transactions
-    of = transactions.writers
+    of = transactions.owning_transactions
     columns = {name: getattr(transactions, name)[of] for name in ("invoke", "complete", "process")}
     outcome = np.where(transactions.outcome == FAIL, INFO, transactions.outcome)[of]
     operations = replace(transactions, begin=np.arange(len(of) + 1), outcome=outcome, **columns)
@@ -167,7 +171,7 @@ def _build_missing_append_constraints(
     `appends` is a mask of the committed appends, and `place` numbers each micro-operation's (client, key)
     pair.
     """
-    reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
+    reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.owning_transactions]
     missed = _guarantees.find_reads_missing_known_elements(
         reads, appends, place, transactions.value, transactions.low, transactions.high, transactions.elements
     )
@@ -177,7 +181,7 @@ def _build_missing_append_constraints(
 
 
 def _build_cross_key_constraints(
-    history: History, observed: _guarantees.ObservedVersions, models: Collection[str]
+    history: HistoryWithDependencies, observed: _guarantees.ObservedVersions, models: Collection[str]
 ) -> list[VersionConstraints]:
     """Return the constraints on the order of writes to different keys that the guarantees in `models` impose.
 
@@ -186,7 +190,7 @@ def _build_cross_key_constraints(
     far. The helper nodes are numbered after the nodes of the micro-operations and the keys.
     """
     transactions, happened = history.transactions, history.happened
-    of = transactions.writers
+    of = transactions.owning_transactions
     rows = np.flatnonzero(happened[of])
     rows = rows[np.argsort(transactions.process[of[rows]], kind="stable")]
     process, writes = transactions.process[of[rows]], transactions.kind[rows] != READ
@@ -228,7 +232,7 @@ def _concatenate_constraints(parts: Sequence[VersionConstraints]) -> VersionCons
     return VersionConstraints._make(np.concatenate(columns) for columns in zip(*parts, strict=True))
 
 
-def _add_unconditional_constraints(
+def _add_initial_state_and_list_order_constraints(
     made: VersionConstraints, observed: _guarantees.ObservedVersions, micros: int
 ) -> VersionConstraints:
     """Return the version-order constraints `made`, plus those that hold regardless of any session guarantee.
@@ -251,7 +255,7 @@ def _add_unconditional_constraints(
 
 def _explain_constraint_cycles(
     transactions: Transactions, edges: VersionConstraints, anomaly: str
-) -> list[Case]:
+) -> list[AnomalyCase]:
     nodes = 2 * len(transactions.kind) + len(transactions.keys)
     source, target = edges.source.astype(np.int32), edges.target.astype(np.int32)
     every = np.ones(_graph.KINDS, np.bool_)
@@ -281,7 +285,7 @@ def _explain_constraint_cycles(
 
 def _build_case(
     transactions: Transactions, edges: VersionConstraints, steps: list[int], anomaly: str
-) -> Case:
+) -> AnomalyCase:
     first = next(place for place, at in enumerate(steps) if edges.why[at] != LINK)
     text, who, before = [], set(), -1
     for at in steps[first:] + steps[:first]:
@@ -289,7 +293,7 @@ def _build_case(
         before = int(edges.before[at]) if why != LINK else before
         if edges.target[at] >= len(transactions.kind) + len(transactions.keys):
             continue  # an auxiliary node: the following steps name the write
-        one, other = transactions.transaction_of(before), transactions.transaction_of(after)
+        one, other = transactions.find_owning_transaction(before), transactions.find_owning_transaction(after)
         who |= {one, other}
         key = transactions.keys[transactions.key[after]]
         if why == LISTED:
@@ -300,19 +304,21 @@ def _build_case(
             text.append(
                 f"process {transactions.process[one]} "
                 f"{_describe_micro_operation(transactions, before)} (event "
-                f"{transactions.event_index(one)}), and after that "
+                f"{transactions.get_last_event_index(one)}), and after that "
                 f"{_describe_micro_operation(transactions, after)} (event "
-                f"{transactions.event_index(other)})"
+                f"{transactions.get_last_event_index(other)})"
             )
-    return Case(transactions, anomaly, "; ".join(text), tuple(sorted(who)))
+    return AnomalyCase(transactions, anomaly, "; ".join(text), tuple(sorted(who)))
 
 
 def _describe_micro_operation(transactions: Transactions, micro: int) -> str:
-    transaction = transactions.transaction_of(micro)
-    f, key, value = transactions.micro_operations(transaction)[micro - int(transactions.begin[transaction])]
+    transaction = transactions.find_owning_transaction(micro)
+    f, key, value = transactions.decode_micro_operations(transaction)[
+        micro - int(transactions.begin[transaction])
+    ]
     if f == "append":
-        return f"appended {value_text(value)} to {key}"
-    return f"{'read' if f == 'r' else 'wrote'} {key} = {value_text(value)}"
+        return f"appended {format_transaction_value(value)} to {key}"
+    return f"{'read' if f == 'r' else 'wrote'} {key} = {format_transaction_value(value)}"
 
 
 def _decode_value(transactions: Transactions, micro: int) -> Any:
@@ -322,5 +328,5 @@ def _decode_value(transactions: Transactions, micro: int) -> Any:
 # Earlier names.
 find = find_violations
 stronger = find_model_implying_guarantees
-across_keys = check_across_keys
+across_keys = check_guarantees_across_keys
 unproven = explain_undecided_guarantees

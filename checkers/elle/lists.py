@@ -15,18 +15,26 @@ from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cyc
 from splitbrain.checkers.elle._guarantees import ObservedVersions
 from splitbrain.checkers.elle._inference import ReadTable
 from splitbrain.checkers.elle._writes import build_duplicate_write_error, index_writes
-from splitbrain.checkers.elle.cycles import Step
-from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order_edges
+from splitbrain.checkers.elle.cycles import CycleStep
+from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, add_process_or_realtime_edges
 from splitbrain.checkers.elle.orders import Write, group_writes_by_key
 from splitbrain.checkers.elle.seen import ReadsAndWrites
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import Reason, TransactionNames, order_reason, value_text
+from splitbrain.checkers.elle.words import (
+    EdgeExplanation,
+    TransactionNames,
+    explain_process_or_realtime_edge,
+    format_transaction_value,
+)
 from splitbrain.harness.history import OK
 
 
 @dataclass(frozen=True)
-class ListAppend:
-    """A list-append history with the dependencies between its transactions. Implements `_history.History`."""
+class ListAppendHistory:
+    """A list-append history with the dependencies between its transactions.
+
+    Implements `_history.HistoryWithDependencies`.
+    """
 
     inferred_effort: ClassVar[int] = 1
     is_inference_incomplete: ClassVar[bool] = False
@@ -41,11 +49,11 @@ class ListAppend:
     """The same length if the view is a prefix of its key's order, and otherwise negative
     (`_lists.match_reads_to_longest_list`)."""
     happened: NDArray[np.bool_]
-    findings: _findings.Findings
+    findings: _findings.NonCycleAnomalyTable
     dependencies: Graph
 
     @classmethod
-    def from_transactions(cls, transactions: Transactions) -> ListAppend:
+    def from_transactions(cls, transactions: Transactions) -> ListAppendHistory:
         """Analyse the transactions. Raises BrokenHistory if an element is appended twice."""
         keys = len(transactions.keys)
         of, reads, failed, slots, previous, overwritten = index_writes(transactions)
@@ -68,7 +76,7 @@ class ListAppend:
         orders = _lists.build_version_orders(lists, view, keys)
         seen = _lists.match_reads_to_longest_list(lists, orders, view)
         happened = _lists.find_committed_transactions(lists, orders, seen)
-        findings = _findings.allocate_findings()
+        findings = _findings.allocate_anomaly_table()
         _lists.record_non_cycle_anomalies(lists, orders, seen, findings)
         room = _lists.compute_max_edge_count(lists)
         source, target, edge = np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int8)
@@ -83,10 +91,10 @@ class ListAppend:
     @property
     def is_write_order_known(self) -> bool:
         """Whether the reads determine the order of all appends."""
-        return not self.unordered_writes()
+        return not self.list_unordered_writes()
 
     @property
-    def ordering_anomalies(self) -> str:
+    def write_order_anomalies_text(self) -> str:
         """The anomalies found that leave the order of a list's appends undefined, as text for a message.
 
         An example is "incompatible-order and garbage-read". The text is empty if there are none.
@@ -94,7 +102,7 @@ class ListAppend:
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
-    def part_to_search(self, level: int) -> tuple[ListAppend, int] | None:
+    def narrow_for_cycle_search(self, level: int) -> tuple[ListAppendHistory, int] | None:
         """Return None if `graph(level)` has no dependency cycle, and otherwise (self, 0).
 
         The pair tells the caller to search the whole history for cycles, starting with the graph of level 0,
@@ -102,7 +110,7 @@ class ListAppend:
         """
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
-    def unordered_writes(self) -> list[list[Write]]:
+    def list_unordered_writes(self) -> list[list[Write]]:
         """Return, for each key, the appends that no read saw, whose order is therefore unknown.
 
         If a transaction made several such appends to a key, only its first is included.
@@ -115,7 +123,7 @@ class ListAppend:
                 tails.setdefault((key, transaction), Write(micro, transaction, ()))
         return group_writes_by_key(tails)
 
-    def reads_and_writes(self) -> ReadsAndWrites:
+    def collect_reads_and_writes(self) -> ReadsAndWrites:
         lists, graph = self.lists, self.dependencies
         reads, writers, length = _list_views.find_observed_writers(
             lists, self.orders, self.view, self.prefix, self.happened
@@ -131,62 +139,62 @@ class ListAppend:
             ),  # no such edge touches a tail's hub
         )
 
-    def observed_versions(self) -> ObservedVersions:
+    def find_observed_versions(self) -> ObservedVersions:
         return _list_views.find_observed_versions(
             self.lists, self.orders, self.view, self.prefix, self.happened
         )
 
-    def explainer(self) -> ListReasons:
-        return ListReasons(self)
+    def explainer(self) -> ListAppendExplainer:
+        return ListAppendExplainer(self)
 
-    def select_transactions(self, which: NDArray[np.bool_]) -> ListAppend:
+    def select_transactions(self, which: NDArray[np.bool_]) -> ListAppendHistory:
         """Return a new history that has only the transactions in the mask `which`."""
-        return ListAppend.from_transactions(self.transactions.select(which))
+        return ListAppendHistory.from_transactions(self.transactions.select(which))
 
-    def guide_graph(self, level: int) -> Graph:
+    def build_graph_for_guessing_order(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.graph(level)
 
     def graph(self, level: int) -> Graph:
         """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
-        return with_order_edges(self.dependencies, level, self.transactions, self.happened)
+        return add_process_or_realtime_edges(self.dependencies, level, self.transactions, self.happened)
 
     # Earlier names.
-    suspect = part_to_search
-    unordered = unordered_writes
-    seen = reads_and_writes
-    observed = observed_versions
+    suspect = narrow_for_cycle_search
+    unordered = list_unordered_writes
+    seen = collect_reads_and_writes
+    observed = find_observed_versions
     part = select_transactions
-    guide = guide_graph
+    guide = build_graph_for_guessing_order
     ordered = is_write_order_known
-    disordered = ordering_anomalies
+    disordered = write_order_anomalies_text
     unfinished = is_inference_incomplete
     edges = edge_count
     of = from_transactions
 
 
 @dataclass(frozen=True)
-class ListReasons:
-    """Explains the dependencies between list-append transactions. Implements `cases.Explainer`."""
+class ListAppendExplainer:
+    """Explains the dependencies between list-append transactions. Implements `cases.EdgeExplainer`."""
 
-    history: ListAppend
+    history: ListAppendHistory
 
     @property
     def transactions(self) -> Transactions:
         return self.history.transactions
 
-    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
         kind = KIND_NAMES[step.kind]
         one, other = names[step.transaction], names[to]
         if kind in ("process", "realtime"):
-            return order_reason(self.transactions, names, step.transaction, to, kind)
+            return explain_process_or_realtime_edge(self.transactions, names, step.transaction, to, kind)
         if kind == "ww":
             return self._explain_ww_edge(step.transaction, to, one, other)
         if kind == "wr":
             return self._explain_wr_edge(step.transaction, to, one, other)
         return self._explain_rw_edge(step.transaction, to, one, other)
 
-    def _explain_ww_edge(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_ww_edge(self, a: int, b: int, one: str, other: str) -> EdgeExplanation:
         position = self.history.orders.position
         for micro in self._list_micro_operations(b, reads=False):
             for before in self._list_micro_operations(a, reads=False):
@@ -198,7 +206,7 @@ class ListReasons:
                     self._decode_value(before),
                 )
                 if position[micro] > position[before] >= 0:
-                    return Reason(
+                    return EdgeExplanation(
                         f"{other} appended {value} to {key} after {one}'s {earlier}", key, earlier, value
                     )
                 if position[micro] < 0 <= position[before]:
@@ -206,16 +214,16 @@ class ListReasons:
                         f"{other} appended {value} to {key}, and the longest list that was read there "
                         f"has {one}'s {earlier}, not {value}"
                     )
-                    return Reason(why, key, earlier, value)
+                    return EdgeExplanation(why, key, earlier, value)
                 if position[micro] < 0:
                     why = (
                         f"{one} missed what {other} appended, and both appended to {key} ({earlier} and "
                         f"{value}), so {earlier} came first"
                     )
-                    return Reason(why, key, earlier, value)
+                    return EdgeExplanation(why, key, earlier, value)
         raise AssertionError("a ww edge follows from two appends")
 
-    def _explain_wr_edge(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_wr_edge(self, a: int, b: int, one: str, other: str) -> EdgeExplanation:
         for micro in self._list_micro_operations(b, reads=True):
             history = self.history
             append = _lists.find_last_observed_append(
@@ -223,15 +231,15 @@ class ListReasons:
             )
             if append >= 0 and history.lists.of[append] == a:
                 key, value = self._decode_key(micro), self._decode_value(append)
-                return Reason(
+                return EdgeExplanation(
                     f"{other} read {one}'s {value} in {key}",
                     key,
                     value,
-                    self.transactions.original_list(micro),
+                    self.transactions.decode_original_list(micro),
                 )
         raise AssertionError("a wr edge follows from a read")
 
-    def _explain_rw_edge(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_rw_edge(self, a: int, b: int, one: str, other: str) -> EdgeExplanation:
         history = self.history
         for read in self._list_micro_operations(a, reads=True):
             for micro in self._list_micro_operations(b, reads=False):
@@ -240,9 +248,9 @@ class ListReasons:
                 position = history.orders.position[micro]
                 if position < 0 or position >= history.prefix[read]:
                     key, value = self._decode_key(micro), self._decode_value(micro)
-                    saw = self.transactions.original_list(read)
-                    why = f"{one} read {key} = {value_text(saw)}, without {other}'s {value}"
-                    return Reason(why, key, saw, value)
+                    saw = self.transactions.decode_original_list(read)
+                    why = f"{one} read {key} = {format_transaction_value(saw)}, without {other}'s {value}"
+                    return EdgeExplanation(why, key, saw, value)
         raise AssertionError("an rw edge follows from a read and an append")
 
     def _list_micro_operations(self, transaction: int, *, reads: bool) -> list[int]:
@@ -260,3 +268,5 @@ class ListReasons:
 
 # Earlier names.
 appended_twice = build_duplicate_write_error
+ListAppend = ListAppendHistory
+ListReasons = ListAppendExplainer

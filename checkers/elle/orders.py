@@ -36,13 +36,13 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _graph, cycles, witness
 from splitbrain.checkers.elle._graph import KINDS, LINK, RW, SERIALIZABLE, WW
-from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._history import HistoryWithDependencies
 from splitbrain.checkers.elle._history import Write as Write
-from splitbrain.checkers.elle.cases import Case, Explainer, case_from_cycle
-from splitbrain.checkers.elle.cycles import FAMILIES, Cycle, Step, anomaly_name
+from splitbrain.checkers.elle.cases import AnomalyCase, EdgeExplainer, build_cycle_case
+from splitbrain.checkers.elle.cycles import FAMILIES, Cycle, CycleStep, format_cycle_anomaly_name
 from splitbrain.checkers.elle.graph import LEVELS, Graph
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import Reason, TransactionNames, value_text
+from splitbrain.checkers.elle.words import EdgeExplanation, TransactionNames, format_transaction_value
 
 TRANSACTIONS_MAX = 5000
 WORK_MAX = 500_000
@@ -73,7 +73,7 @@ def group_writes_by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write
 
 
 @dataclass(slots=True, eq=False)
-class AssumedOrder:
+class AssumedWriteOrder:
     """The assumption that one write of a key preceded another. Compared by identity."""
 
     first: Write
@@ -90,16 +90,16 @@ class AssumedOrder:
 
 _Edge = tuple[int, int, int]
 """Source, target, kind."""
-_Pair = tuple[AssumedOrder, AssumedOrder]
+_Pair = tuple[AssumedWriteOrder, AssumedWriteOrder]
 """The two possible orders of a pair of writes."""
 
 
 @dataclass(frozen=True, slots=True)
-class ConditionalCycle:
+class CycleUnderAssumedWriteOrder:
     """A dependency cycle that exists only if certain writes happened in an assumed order."""
 
     cycle: Cycle
-    supposed: dict[tuple[int, int, int], AssumedOrder]
+    supposed: dict[tuple[int, int, int], AssumedWriteOrder]
     """The assumption behind each assumed edge, by (source, target, kind)."""
 
 
@@ -111,11 +111,11 @@ class _WriteOrderRefutation:
     order of the remaining writes produces one of those cycles.
     """
 
-    wrong: tuple[ConditionalCycle, ...]
-    uses: frozenset[AssumedOrder]
+    wrong: tuple[CycleUnderAssumedWriteOrder, ...]
+    uses: frozenset[AssumedWriteOrder]
 
     @classmethod
-    def from_cycle(cls, wrong: ConditionalCycle) -> _WriteOrderRefutation:
+    def from_cycle(cls, wrong: CycleUnderAssumedWriteOrder) -> _WriteOrderRefutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def combine_branches(self, other: _WriteOrderRefutation, pair: _Pair) -> _WriteOrderRefutation:
@@ -127,18 +127,20 @@ class _WriteOrderRefutation:
         return _WriteOrderRefutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
 
-def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
+def find_anomalies(
+    history: HistoryWithDependencies, forbidden: Collection[str]
+) -> dict[str, list[AnomalyCase]]:
     """Search for an order of the writes that causes none of the cycle anomalies in `forbidden`.
 
     Return {} if there is such an order. Otherwise return {anomaly name: example cycles} for the anomaly that
     no order avoids. The history's known dependencies must have no forbidden cycle by themselves. Raises
     SearchLimitExceeded if the search gives up.
     """
-    found: dict[str, list[Case]] = {}
+    found: dict[str, list[AnomalyCase]] = {}
     explained: list[tuple[int, int]] = []
     for level in reversed(range(len(LEVELS))):
         for family in FAMILIES[:-3:-1]:  # G2 and G-nonadjacent
-            name, rank = anomaly_name(family, level), FAMILIES.index(family)
+            name, rank = format_cycle_anomaly_name(family, level), FAMILIES.index(family)
             if name not in forbidden or any(rank <= other and level <= at for other, at in explained):
                 continue
             attempt = witness.search_acyclic_order(history, family, level, find_acyclic_order)
@@ -158,8 +160,8 @@ def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, li
 
 
 def _find_unavoidable_cycles(
-    history: History, family: str, level: int, attempt: witness.OrderAttempt
-) -> list[Case]:
+    history: HistoryWithDependencies, family: str, level: int, attempt: witness.AcyclicOrderSearchResult
+) -> list[AnomalyCase]:
     """Return examples which show that every order of the writes causes a cycle of the type `family`.
 
     Return [] if some order causes none. `level` 1 adds process order to the dependencies, and 2 adds
@@ -181,26 +183,29 @@ def _find_unavoidable_cycles(
 
 
 def _prove_every_write_order_cyclic(
-    turn: NDArray[np.int64], history: History, family: str, level: int
-) -> tuple[ConditionalCycle, ...]:
+    turn: NDArray[np.int64], history: HistoryWithDependencies, family: str, level: int
+) -> tuple[CycleUnderAssumedWriteOrder, ...]:
     return refute_all_write_orders(
         history.graph(level), family, level, _sort_writes_by_guessed_order(turn, history)
     )
 
 
-def _sort_writes_by_guessed_order(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
+def _sort_writes_by_guessed_order(
+    turn: NDArray[np.int64], history: HistoryWithDependencies
+) -> list[list[Write]]:
     """Return each key's writes of unknown order, sorted by a guessed serial order of the transactions.
 
     `turn[t]` is the position of transaction t in the guessed order.
     """
     return [
-        sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered_writes()
+        sorted(writes, key=lambda write: turn[write.transaction])
+        for writes in history.list_unordered_writes()
     ]
 
 
 def refute_all_write_orders(
     graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]]
-) -> tuple[ConditionalCycle, ...]:
+) -> tuple[CycleUnderAssumedWriteOrder, ...]:
     """Try to prove that every order of the writes causes a cycle of the type `family`, such as "G2".
 
     `graph` has the known dependencies, and must have no such cycle itself. `level` says whether it includes
@@ -220,7 +225,7 @@ def refute_all_write_orders(
 
 
 def find_acyclic_order(
-    turn: NDArray[np.int64], history: History, family: str, level: int
+    turn: NDArray[np.int64], history: HistoryWithDependencies, family: str, level: int
 ) -> list[int] | None:
     """Return an order of the transactions that causes no cycle of the type `family`, such as "G2".
 
@@ -247,10 +252,10 @@ class _TransitiveClosure(NamedTuple):
 
     reach: list[int]
     """For each node, a bit set of itself and the nodes that it reaches."""
-    supposed: tuple[AssumedOrder, _TransitiveClosure] | None
+    supposed: tuple[AssumedWriteOrder, _TransitiveClosure] | None
 
 
-_ForcedOrders = tuple[_Pair, AssumedOrder, Callable[[], ConditionalCycle]]
+_ForcedOrders = tuple[_Pair, AssumedWriteOrder, Callable[[], CycleUnderAssumedWriteOrder]]
 """A pair of orders, the one that is forced, and a function that builds the cycle which refutes the other."""
 
 
@@ -310,7 +315,7 @@ class _WriteOrderSearch:
         """
         self._spend_work_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
-        return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
+        return [(AssumedWriteOrder(one, other), AssumedWriteOrder(other, one)) for one, other in pairs]
 
     def sort_topologically(self, known: _TransitiveClosure) -> list[int]:
         """Return the transactions in a topological order of the transitive closure `known`.
@@ -379,7 +384,7 @@ class _WriteOrderSearch:
                     continue
                 forced.append((pair, right, opposite))
                 after = self._add_assumed_write_order(known, right)
-                if isinstance(after, ConditionalCycle):
+                if isinstance(after, CycleUnderAssumedWriteOrder):
                     return known, still, _WriteOrderRefutation.from_cycle(after)
                 news = news or after is not known
                 known = after
@@ -400,7 +405,7 @@ class _WriteOrderSearch:
         proofs: list[_WriteOrderRefutation] = []
         for supposition in pair:
             after = self._add_assumed_write_order(known, supposition)
-            if isinstance(after, ConditionalCycle):
+            if isinstance(after, CycleUnderAssumedWriteOrder):
                 proof: _WriteOrderRefutation | None = _WriteOrderRefutation.from_cycle(after)
             else:
                 proof = self.refute_remaining_write_orders(after, rest, depth + 1)
@@ -410,8 +415,8 @@ class _WriteOrderSearch:
         return proofs[0].combine_branches(proofs[1], pair)
 
     def _find_cycle_from_assumption(
-        self, known: _TransitiveClosure, supposition: AssumedOrder
-    ) -> Callable[[], ConditionalCycle] | None:
+        self, known: _TransitiveClosure, supposition: AssumedWriteOrder
+    ) -> Callable[[], CycleUnderAssumedWriteOrder] | None:
         """Check whether `supposition`, an assumed order of two writes, creates a cycle in the graph `known`.
 
         Each edge that the assumption implies is tested on its own. Return None if none creates a cycle.
@@ -426,8 +431,8 @@ class _WriteOrderSearch:
         return None
 
     def _add_assumed_write_order(
-        self, known: _TransitiveClosure, supposition: AssumedOrder
-    ) -> _TransitiveClosure | ConditionalCycle:
+        self, known: _TransitiveClosure, supposition: AssumedWriteOrder
+    ) -> _TransitiveClosure | CycleUnderAssumedWriteOrder:
         """Return the transitive closure `known`, extended by an assumed order of two writes.
 
         If the assumption creates a cycle, return that cycle instead. If it adds nothing new, return `known`
@@ -468,11 +473,11 @@ class _WriteOrderSearch:
     def _build_cycle(
         self,
         known: _TransitiveClosure,
-        supposition: AssumedOrder,
+        supposition: AssumedWriteOrder,
         edge: tuple[int, int, int],
         source: int,
         target: int,
-    ) -> ConditionalCycle:
+    ) -> CycleUnderAssumedWriteOrder:
         """Return a shortest cycle through `edge`, which follows from the assumed write order `supposition`.
 
         `source` and `target` are the edge's nodes in the search graph. The rest of the cycle consists of
@@ -495,35 +500,41 @@ class _WriteOrderSearch:
                 if goal not in came:
                     came[goal] = node, how
                     waiting.append(goal)
-        steps: list[Step] = []
+        steps: list[CycleStep] = []
         at_node = source
         while at_node != target:
             at_node, how = came[at_node]
             premise, kind = divmod(how, KINDS)
             if kind != LINK:
-                steps.append(Step(at_node // 2 if self._twice else at_node, kind, premise))
-        cycle = cycles.normalize_cycle([Step(edge[0], edge[2], ASSUMED), *reversed(steps)])
+                steps.append(CycleStep(at_node // 2 if self._twice else at_node, kind, premise))
+        cycle = cycles.normalize_cycle([CycleStep(edge[0], edge[2], ASSUMED), *reversed(steps)])
         used = {}
         for step, to in zip(cycle, (*cycle[1:], cycle[0]), strict=True):
             if step.premise == ASSUMED:
                 other = step.transaction, to.transaction, step.kind
                 used[other] = why[other]
-        return ConditionalCycle(Cycle(anomaly_name(self._family, self._level), self._level, cycle), used)
+        return CycleUnderAssumedWriteOrder(
+            Cycle(format_cycle_anomaly_name(self._family, self._level), self._level, cycle), used
+        )
 
 
 # --- Cases ---------------------------------------------------------------------------------------------
 
 
-def _build_cases(history: History, wrong: Sequence[ConditionalCycle]) -> list[Case]:
+def _build_cases(
+    history: HistoryWithDependencies, wrong: Sequence[CycleUnderAssumedWriteOrder]
+) -> list[AnomalyCase]:
     return [
         _build_case(history.explainer(), one, number, len(wrong))
         for number, one in enumerate(wrong[:CASES_MAX], 1)
     ]
 
 
-def _build_case(explainer: Explainer, wrong: ConditionalCycle, number: int, cases: int) -> Case:
-    return case_from_cycle(
-        _AssumptionExplainer(explainer, wrong.supposed),
+def _build_case(
+    explainer: EdgeExplainer, wrong: CycleUnderAssumedWriteOrder, number: int, cases: int
+) -> AnomalyCase:
+    return build_cycle_case(
+        _AssumedEdgeExplainer(explainer, wrong.supposed),
         wrong.cycle,
         lambda names: (
             f"The order of some writes was not observed, and every order gives such a cycle. Case {number} "
@@ -538,17 +549,17 @@ def _build_case(explainer: Explainer, wrong: ConditionalCycle, number: int, case
 
 
 @dataclass(frozen=True)
-class _AssumptionExplainer:
-    """Explains a cycle that contains assumed edges. Implements `cases.Explainer`."""
+class _AssumedEdgeExplainer:
+    """Explains a cycle that contains assumed edges. Implements `cases.EdgeExplainer`."""
 
-    explainer: Explainer
-    supposed: dict[tuple[int, int, int], AssumedOrder]
+    explainer: EdgeExplainer
+    supposed: dict[tuple[int, int, int], AssumedWriteOrder]
 
     @property
     def transactions(self) -> Transactions:
         return self.explainer.transactions
 
-    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
         if step.premise != ASSUMED:
             return self.explainer.reason(names, level, step, to)
         supposition = self.supposed[step.transaction, to, step.kind]
@@ -559,12 +570,17 @@ class _AssumptionExplainer:
         )
         text = _describe_assumption(columns, names, supposition)
         if step.kind == WW:
-            return Reason(f"supposing that {text}, which no read shows", key, value, later)
-        read = f"{names[step.transaction]} read {names[first.transaction]}'s {value_text(value)} in {key}"
-        return Reason(f"{read}, and supposing that {text}, which no read shows", key, value, later)
+            return EdgeExplanation(f"supposing that {text}, which no read shows", key, value, later)
+        read = (
+            f"{names[step.transaction]} read {names[first.transaction]}'s "
+            f"{format_transaction_value(value)} in {key}"
+        )
+        return EdgeExplanation(f"{read}, and supposing that {text}, which no read shows", key, value, later)
 
 
-def _describe_assumption(columns: Transactions, names: TransactionNames, supposition: AssumedOrder) -> str:
+def _describe_assumption(
+    columns: Transactions, names: TransactionNames, supposition: AssumedWriteOrder
+) -> str:
     one, other = (
         f"{names[write.transaction]}'s {columns.decode_value(int(columns.value[write.micro]))}"
         for write in (supposition.first, supposition.second)
@@ -577,8 +593,8 @@ SUPPOSED = ASSUMED
 UNSEEN = UNOBSERVED_ORDER
 TooLong = SearchLimitExceeded
 by_key = group_writes_by_key
-Supposition = AssumedOrder
-Wrong = ConditionalCycle
+Supposition = AssumedWriteOrder
+Wrong = CycleUnderAssumedWriteOrder
 find = find_anomalies
 refute = refute_all_write_orders
 settle = find_acyclic_order

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from xml.sax.saxutils import escape
 
-from splitbrain.checkers.elle.cases import Case
+from splitbrain.checkers.elle.cases import AnomalyCase
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import transaction_text, value_text
+from splitbrain.checkers.elle.words import describe_transaction, format_transaction_value
 
 _CHARACTER, _LINE = 7.3, 17.0
 _PAD, _GAP = 10.0, 110.0
@@ -59,7 +59,7 @@ class _TransactionBox:
         return x + dx * min(scale, 1.0), y + dy * min(scale, 1.0)
 
 
-def cycle_svg(case: Case) -> str:
+def draw_cycle_svg(case: AnomalyCase) -> str:
     """Return the diagram of a cycle as an SVG document."""
     transactions = case.columns
     names = dict(case.names)
@@ -77,7 +77,7 @@ def cycle_svg(case: Case) -> str:
         )
     ]
     others = [one for one in names if one not in case.transactions]
-    reasons += [f"{names[one]}: {transaction_text(transactions, one)}" for one in others]
+    reasons += [f"{names[one]}: {describe_transaction(transactions, one)}" for one in others]
     width = max(
         max(box.x + box.width for box in boxes) + _PAD,
         max(map(len, [*reasons, case.type])) * _CHARACTER + 2 * _PAD,
@@ -99,9 +99,12 @@ def cycle_svg(case: Case) -> str:
 
 def _format_box_lines(transactions: Transactions, name: str, transaction: int) -> list[str]:
     """Return the text of a transaction's box: a title, and one line per micro-operation."""
-    process, event = transactions.process[transaction], transactions.event_index(transaction)
+    process, event = transactions.process[transaction], transactions.get_last_event_index(transaction)
     lines = [f"{name}  process {process}, event {event}"]
-    micro = [f"{f} {key} {value_text(value)}" for f, key, value in transactions.micro_operations(transaction)]
+    micro = [
+        f"{f} {key} {format_transaction_value(value)}"
+        for f, key, value in transactions.decode_micro_operations(transaction)
+    ]
     if len(micro) > _LINES_MAX:
         micro = [*micro[: _LINES_MAX - 1], f"... {len(micro) - _LINES_MAX + 1} more"]
     return lines + micro
@@ -182,3 +185,7 @@ def _draw_arrowheads() -> str:
         f'orient="auto-start-reverse"><polygon points="0,0 8,4 0,8" fill="{colour}"/></marker>'
         for edge, colour in _COLOURS.items()
     )
+
+
+# Earlier names.
+cycle_svg = draw_cycle_svg

@@ -12,17 +12,17 @@ from dataclasses import replace
 
 import numpy as np
 
-from splitbrain.checkers.elle._analysis import Options, analyse_with_decider
-from splitbrain.checkers.elle._decisions import DirectDecisions
-from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle.cases import Case
+from splitbrain.checkers.elle._analysis import Options, analyse_transactions
+from splitbrain.checkers.elle._decisions import BaseConsistencyModelChecker
+from splitbrain.checkers.elle._history import HistoryWithDependencies
+from splitbrain.checkers.elle.cases import AnomalyCase
 from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions, Workload
-from splitbrain.checkers.elle.words import TransactionNames, transaction_text
+from splitbrain.checkers.elle.words import TransactionNames, describe_transaction
 
 ANOMALY = "no-prefix"
 
 
-def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
+def find_violations(history: HistoryWithDependencies) -> tuple[dict[str, list[AnomalyCase]], str]:
     """Check that the history is prefix consistent: each transaction reads a prefix of one commit order.
 
     Return (violations, doubt). `violations` has examples by anomaly name. `doubt` says why the check was
@@ -30,7 +30,7 @@ def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
     """
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
-    found = analyse_with_decider(DirectDecisions, _split_transactions(history), workload, options)
+    found = analyse_transactions(BaseConsistencyModelChecker, _split_transactions(history), workload, options)
     cases = [
         _map_case_to_original_transactions(history.transactions, found.cases[name][0])
         for name in found.broken
@@ -38,12 +38,12 @@ def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
     return ({ANOMALY: cases} if cases else {}), "; ".join(found.doubts + found.unsure)
 
 
-def _split_transactions(history: History) -> Transactions:
+def _split_transactions(history: HistoryWithDependencies) -> Transactions:
     """Split each transaction into a read-only transaction followed by a write-only one.
 
     Reads of the transaction's own writes are dropped.
     """
-    transactions, seen = history.transactions, history.reads_and_writes()
+    transactions, seen = history.transactions, history.collect_reads_and_writes()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)
     half += transactions.kind[chosen] != READ
@@ -66,7 +66,7 @@ def _split_transactions(history: History) -> Transactions:
     )
 
 
-def _map_case_to_original_transactions(transactions: Transactions, of_halves: Case) -> Case:
+def _map_case_to_original_transactions(transactions: Transactions, of_halves: AnomalyCase) -> AnomalyCase:
     """Convert an example of an anomaly among split transactions to an example among the original ones.
 
     `_split_transactions` splits each of `transactions` into a reading half and a writing half, and
@@ -74,9 +74,9 @@ def _map_case_to_original_transactions(transactions: Transactions, of_halves: Ca
     """
     chosen = sorted({half // 2 for half in of_halves.transactions})
     names = TransactionNames(transactions, chosen)
-    who = "; ".join(f"{name}: {transaction_text(transactions, one)}" for one, name in names.items())
+    who = "; ".join(f"{name}: {describe_transaction(transactions, one)}" for one, name in names.items())
     why = "in every commit order, one of them saw a transaction but missed an earlier one"
-    return Case(transactions, ANOMALY, f"{who}. So {why}", tuple(chosen))
+    return AnomalyCase(transactions, ANOMALY, f"{who}. So {why}", tuple(chosen))
 
 
 # Earlier names.

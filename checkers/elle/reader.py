@@ -82,7 +82,7 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
             filled = kept + came
             at = 0
             while True:
-                status, more = _scan.scan(tape, buffer[at:], filled - at, base + at, strict)
+                status, more = _scan.parse_history_chunk(tape, buffer[at:], filled - at, base + at, strict)
                 at += more
                 if status != _scan.GROW:
                     break

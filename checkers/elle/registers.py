@@ -16,12 +16,17 @@ from splitbrain.checkers.elle import _findings, _graph, _inference, _registers, 
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
 from splitbrain.checkers.elle._writes import index_writes
-from splitbrain.checkers.elle.cycles import Step
-from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order_edges
+from splitbrain.checkers.elle.cycles import CycleStep
+from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, add_process_or_realtime_edges
 from splitbrain.checkers.elle.orders import Write, group_writes_by_key
 from splitbrain.checkers.elle.seen import ReadsAndWrites
 from splitbrain.checkers.elle.transactions import NIL, Transactions
-from splitbrain.checkers.elle.words import Reason, TransactionNames, order_reason, value_text
+from splitbrain.checkers.elle.words import (
+    EdgeExplanation,
+    TransactionNames,
+    explain_process_or_realtime_edge,
+    format_transaction_value,
+)
 from splitbrain.harness.history import OK
 
 ROUNDS_MAX = 300
@@ -37,15 +42,15 @@ SUMS_MAX = 256
 
 
 @dataclass(frozen=True)
-class RwRegister:
+class RwRegisterHistory:
     """An rw-register history with the dependencies between its transactions. Implements
-    `_history.History`.
+    `_history.HistoryWithDependencies`.
     """
 
     inferred_effort: ClassVar[int] = 4
     explained: ClassVar[bool] = False
     is_write_order_known: ClassVar[bool] = False
-    ordering_anomalies: ClassVar[str] = ""
+    write_order_anomalies_text: ClassVar[str] = ""
     transactions: Transactions
     registers: _registers.RegisterColumns
     saw: NDArray[np.int64]
@@ -53,10 +58,10 @@ class RwRegister:
     reads: NDArray[np.int64]
     """The micro-operations that inference starts from."""
     happened: NDArray[np.bool_]
-    findings: _findings.Findings
+    findings: _findings.NonCycleAnomalyTable
     known: Graph
     """The wr edges, which need no inference."""
-    inferences: dict[int, Inference] = field(default_factory=dict)
+    inferences: dict[int, DependencyInference] = field(default_factory=dict)
     """The inference for each level that has been computed."""
     infers: bool = True
     """Whether to infer the order of writes, in addition to the wr edges."""
@@ -66,7 +71,7 @@ class RwRegister:
     """The levels at which the inference stopped at WORK_MAX or ROUNDS_MAX."""
 
     @classmethod
-    def from_transactions(cls, transactions: Transactions, infers: bool = True) -> RwRegister:
+    def from_transactions(cls, transactions: Transactions, infers: bool = True) -> RwRegisterHistory:
         """Analyse the transactions. Raises BrokenHistory if a value is written twice."""
         keys = len(transactions.keys)
         of, is_read, failed, slots, previous, overwritten = index_writes(transactions)
@@ -83,7 +88,7 @@ class RwRegister:
         )
         saw = _registers.find_observed_writes(registers, NIL)
         happened = _registers.find_committed_transactions(registers, saw)
-        findings = _findings.allocate_findings()
+        findings = _findings.allocate_anomaly_table()
         _registers.record_non_cycle_anomalies(registers, saw, keys, findings)
         count = int(is_read.sum())
         source, target, edge = np.empty(count, np.int32), np.empty(count, np.int32), np.empty(count, np.int8)
@@ -113,7 +118,7 @@ class RwRegister:
     def is_inference_incomplete(self) -> bool:
         return bool(self.cut_short)
 
-    def part_to_search(self, level: int) -> tuple[RwRegister, int] | None:
+    def narrow_for_cycle_search(self, level: int) -> tuple[RwRegisterHistory, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
@@ -122,7 +127,7 @@ class RwRegister:
         """
         if not self.infers:
             return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
-        inference = Inference(self, level)
+        inference = DependencyInference(self, level)
         inference.infer_to_fixed_point(SERIALIZABLE)
         self.guides[level] = inference.graph
         self._record_if_inference_incomplete(inference)
@@ -131,17 +136,19 @@ class RwRegister:
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
-            chosen = self._add_related_transactions(chosen)
+            chosen = self._add_readers_writers_and_concurrent_transactions(chosen)
             if chosen.sum() > len(chosen) // 2:
                 break
-            history = RwRegister.from_transactions(self.transactions.select(chosen))
-            closer = Inference(history, level)
+            history = RwRegisterHistory.from_transactions(self.transactions.select(chosen))
+            closer = DependencyInference(history, level)
             closer.infer_to_fixed_point(SERIALIZABLE)
             if len(cycles.find_transactions_on_cycles(closer.graph)):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _add_related_transactions(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    def _add_readers_writers_and_concurrent_transactions(
+        self, chosen: NDArray[np.bool_]
+    ) -> NDArray[np.bool_]:
         """Return the mask of transactions `chosen`, extended by the transactions that are related to them.
 
         A transaction is related if it read from a chosen one, or a chosen one read from it. The transactions
@@ -162,53 +169,55 @@ class RwRegister:
     def graph(self, level: int) -> Graph:
         """Infer the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
         if not self.infers:
-            return with_order_edges(self.known, level, self.transactions, self.happened)
-        inference = self.inferences[level] = Inference(self, level)
+            return add_process_or_realtime_edges(self.known, level, self.transactions, self.happened)
+        inference = self.inferences[level] = DependencyInference(self, level)
         inference.infer_to_fixed_point(CONSISTENT_VIEW)
         if cycles.is_acyclic(inference.graph):
             inference.infer_to_fixed_point(SERIALIZABLE)
         self._record_if_inference_incomplete(inference)
         return inference.graph
 
-    def select_transactions(self, which: NDArray[np.bool_]) -> RwRegister:
+    def select_transactions(self, which: NDArray[np.bool_]) -> RwRegisterHistory:
         """Return a new history that has only the transactions in the mask `which`."""
-        return RwRegister.from_transactions(self.transactions.select(which))
+        return RwRegisterHistory.from_transactions(self.transactions.select(which))
 
-    def guide_graph(self, level: int) -> Graph:
+    def build_graph_for_guessing_order(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
-        return self.guides.get(level) or with_order_edges(self.known, level, self.transactions, self.happened)
+        return self.guides.get(level) or add_process_or_realtime_edges(
+            self.known, level, self.transactions, self.happened
+        )
 
-    def _record_if_inference_incomplete(self, inference: Inference) -> None:
+    def _record_if_inference_incomplete(self, inference: DependencyInference) -> None:
         if not inference.finished:
             self.cut_short.append(inference.level)
 
-    def final_writes(self) -> NDArray[np.int64]:
+    def find_final_writes(self) -> NDArray[np.int64]:
         """Return the writes of committed transactions, except those that the same transaction overwrote."""
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
-    def reads_and_writes(self) -> ReadsAndWrites:
+    def collect_reads_and_writes(self) -> ReadsAndWrites:
         # Include every read of another transaction's write, also the repeated ones that the inference skips.
         writer = self.registers.of[np.maximum(self.saw, 0)]
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
         reads = np.flatnonzero(of_others | (self.saw == NOTHING))
         return ReadsAndWrites(
-            _build_read_table(self, reads), np.zeros_like(reads), self.final_writes(), self.known
+            _build_read_table(self, reads), np.zeros_like(reads), self.find_final_writes(), self.known
         )
 
-    def observed_versions(self) -> ObservedVersions:
+    def find_observed_versions(self) -> ObservedVersions:
         saw = np.where(self.saw >= NOTHING, self.saw, UNKNOWN)
         none = np.empty(0, np.int64)
         return ObservedVersions(saw, saw, none, none, np.zeros_like(saw))
 
-    def unordered_writes(self) -> list[list[Write]]:
+    def list_unordered_writes(self) -> list[list[Write]]:
         """Return each transaction's last write of each key, grouped by key.
 
         All these writes count as unordered, because reading a register does not reveal the order of its
         writes.
         """
         registers = self.registers
-        final = self.final_writes()
+        final = self.find_final_writes()
         readers: dict[tuple[int, int], list[int]] = {}
         for read in self.reads[self.saw[self.reads] >= 0].tolist():
             writer, key = int(registers.of[self.saw[read]]), int(registers.key[read])
@@ -219,26 +228,27 @@ class RwRegister:
             writes[at] = Write(micro, at[1], tuple(readers.get(at, ())))
         return group_writes_by_key(writes)
 
-    def explainer(self) -> RegisterReasons:
-        return RegisterReasons(self)
+    def explainer(self) -> RwRegisterExplainer:
+        return RwRegisterExplainer(self)
 
     # Earlier names.
-    suspect = part_to_search
+    suspect = narrow_for_cycle_search
     part = select_transactions
-    guide = guide_graph
-    seen = reads_and_writes
-    observed = observed_versions
-    unordered = unordered_writes
+    guide = build_graph_for_guessing_order
+    seen = collect_reads_and_writes
+    observed = find_observed_versions
+    unordered = list_unordered_writes
     unfinished = is_inference_incomplete
     ordered = is_write_order_known
-    disordered = ordering_anomalies
+    disordered = write_order_anomalies_text
     edges = edge_count
     of = from_transactions
+    final_writes = find_final_writes
 
 
 @dataclass(frozen=True, slots=True)
 class InferenceRound:
-    """The dependency edges that one round of `Inference` added, with the read from which each follows."""
+    """The edges that one round of `DependencyInference` added, with the read from which each follows."""
 
     first: int
     """The position of the round's first edge in the graph."""
@@ -248,13 +258,15 @@ class InferenceRound:
     """The edge bytes that paths could use in this round."""
 
 
-class Inference:
+class DependencyInference:
     """Infers ww and rw dependencies between register transactions, in rounds, and adds them to `graph`."""
 
-    def __init__(self, history: RwRegister, level: int) -> None:
+    def __init__(self, history: RwRegisterHistory, level: int) -> None:
         self.history = history
         self.level = level
-        self.graph = with_order_edges(history.known, level, history.transactions, history.happened)
+        self.graph = add_process_or_realtime_edges(
+            history.known, level, history.transactions, history.happened
+        )
         self.rounds: list[InferenceRound] = []
         self.finished = True
         """False if the inference stopped at a limit before it reached a fixed point."""
@@ -369,7 +381,7 @@ _Rule = tuple[Literal["overwriters", "overwritten"], int]
 """A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
 
 
-def _build_read_table(history: RwRegister, reads: NDArray[np.int64]) -> _inference.ReadTable:
+def _build_read_table(history: RwRegisterHistory, reads: NDArray[np.int64]) -> _inference.ReadTable:
     registers, writes = history.registers, history.saw[reads]
     return _inference.ReadTable(
         micro=reads,
@@ -379,7 +391,9 @@ def _build_read_table(history: RwRegister, reads: NDArray[np.int64]) -> _inferen
     )
 
 
-def _partition_into_chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
+def _partition_into_chains(
+    history: RwRegisterHistory, level: int, graph: Graph
+) -> _inference.TransactionChains:
     transactions = history.transactions
     if level == 0:
         rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
@@ -395,17 +409,19 @@ def _partition_into_chains(history: RwRegister, level: int, graph: Graph) -> _in
         process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
         return _inference.partition_by_process(process, history.happened, int(process.max(initial=-1)) + 1)
     # An indeterminate transaction has committed by the time that one of its readers completes.
-    over = np.where(transactions.outcome == OK, transactions.complete, transactions.events)
+    over = np.where(transactions.outcome == OK, transactions.complete, transactions.event_count)
     np.minimum.at(over, history.known.source, transactions.complete[history.known.target])
-    over = np.where(history.happened & (over < transactions.events), over, -1)
+    over = np.where(history.happened & (over < transactions.event_count), over, -1)
     invoke = np.where(history.happened, transactions.invoke, -1)
-    return _inference.partition_by_real_time(transactions.events, invoke, over)
+    return _inference.partition_by_real_time(transactions.event_count, invoke, over)
 
 
-def _index_writers_by_key(history: RwRegister, chains: _inference.Chains) -> _inference.WritersByKey:
-    final = history.final_writes()
+def _index_writers_by_key(
+    history: RwRegisterHistory, chains: _inference.TransactionChains
+) -> _inference.WritersByKey:
+    final = history.find_final_writes()
     of, key = history.registers.of[final], history.registers.key[final]
-    return _inference.group_writers(
+    return _inference.group_writers_by_key(
         of, key, len(history.transactions.keys), len(history.transactions), chains
     )
 
@@ -418,36 +434,40 @@ PATH_SHOWN_MAX = 6
 """A longer path is summarized by its length."""
 
 
-class RegisterReasons:
-    """Explains the dependencies between rw-register transactions. Implements `cases.Explainer`."""
+class RwRegisterExplainer:
+    """Explains the dependencies between rw-register transactions. Implements `cases.EdgeExplainer`."""
 
-    def __init__(self, history: RwRegister) -> None:
+    def __init__(self, history: RwRegisterHistory) -> None:
         self.history = history
         self.transactions = history.transactions
         self._ways: dict[tuple[int, int], _graph.SparseGraph] = {}
 
-    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
         return self._explain_edge(names, level, step, to, NESTED_MAX)
 
-    def _explain_edge(self, names: TransactionNames, level: int, step: Step, to: int, depth: int) -> Reason:
+    def _explain_edge(
+        self, names: TransactionNames, level: int, step: CycleStep, to: int, depth: int
+    ) -> EdgeExplanation:
         kind = KIND_NAMES[step.kind]
         if kind in ("process", "realtime"):
-            return order_reason(self.transactions, names, step.transaction, to, kind)
+            return explain_process_or_realtime_edge(self.transactions, names, step.transaction, to, kind)
         if kind == "wr":
             return self._explain_wr_edge(names, step.transaction, to)
         return self._explain_inferred_edge(names, level, step, to, depth)
 
-    def _explain_wr_edge(self, names: TransactionNames, a: int, b: int) -> Reason:
+    def _explain_wr_edge(self, names: TransactionNames, a: int, b: int) -> EdgeExplanation:
         for micro in self._list_micro_operations(b):
             write = int(self.history.saw[micro])
             if write >= 0 and self.history.registers.of[write] == a:
                 key, value = self._decode_key(micro), self._decode_value(micro)
-                return Reason(f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value)
+                return EdgeExplanation(
+                    f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value
+                )
         raise AssertionError("a wr edge follows from a read")
 
     def _explain_inferred_edge(
-        self, names: TransactionNames, level: int, step: Step, to: int, depth: int
-    ) -> Reason:
+        self, names: TransactionNames, level: int, step: CycleStep, to: int, depth: int
+    ) -> EdgeExplanation:
         """Explain the inferred ww or rw edge from the transaction of `step` to the transaction `to`.
 
         An rw edge leads from a reader to a writer that it missed. A ww edge leads from the writer of an older
@@ -466,21 +486,21 @@ class RegisterReasons:
                 else ""
             )
             if write < 0:
-                text = f"{names[reader]} read {key} = {value_text(saw)}"
+                text = f"{names[reader]} read {key} = {format_transaction_value(saw)}"
                 why = f"{text}, so before {names[to]} wrote {key} = {value}{both}"
-                return Reason(why, key, saw, value)
+                return EdgeExplanation(why, key, saw, value)
             writer = int(registers.of[write])
             way = self._explain_path(names, level, number, writer, to, depth)
             read_it = f"{names[reader]} read {key} = {saw} of {names[writer]}"
             why = f"{read_it}, not {names[to]}'s {value}, which is later{both}: {way}"
-            return Reason(why, key, saw, value)
+            return EdgeExplanation(why, key, saw, value)
         value = self._find_last_written_value(step.transaction, int(registers.key[read]))
         way = self._explain_path(names, level, number, step.transaction, reader, depth)
         read_it = f"{names[reader]} read {key} = {saw} of {names[to]}"
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
-        return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
+        return EdgeExplanation(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
-    def _find_read_behind_inferred_edge(self, level: int, step: Step, to: int) -> tuple[int, int]:
+    def _find_read_behind_inferred_edge(self, level: int, step: CycleStep, to: int) -> tuple[int, int]:
         """Return the read from which an edge was inferred, and the number of the round that inferred it.
 
         The edge leads from the transaction of `step` to the transaction `to`, in the graph for `level`.
@@ -520,7 +540,7 @@ class RegisterReasons:
         anywhere = np.zeros(graph.nodes, np.int32)
         _graph.find_shortest_path(rows, anywhere, start, goal, made.allowed, graph.nodes)
         steps = [
-            Step(int(rows.origin[at]), *divmod(int(rows.how[at]), _graph.KINDS)[::-1])
+            CycleStep(int(rows.origin[at]), *divmod(int(rows.how[at]), _graph.KINDS)[::-1])
             for at in _graph.trace_path_edges(rows, start, goal).tolist()
             if rows.how[at] % _graph.KINDS != LINK
         ]
@@ -550,9 +570,12 @@ class RegisterReasons:
         return self.transactions.keys[self.transactions.key[micro]]
 
     def _decode_value(self, micro: int) -> Any:
-        return self.transactions.original_value(micro)
+        return self.transactions.decode_original_value(micro)
 
 
 # Earlier names.
 WAY_MAX = PATH_SHOWN_MAX
 Round = InferenceRound
+RwRegister = RwRegisterHistory
+Inference = DependencyInference
+RegisterReasons = RwRegisterExplainer

@@ -17,7 +17,7 @@ from splitbrain.checkers.elle import consistency
 Name = Literal["order", "cycles", "visibility", "guarantee", "split transactions", "other models"]
 
 
-class Method(NamedTuple):
+class CheckingMethodDescription(NamedTuple):
     """The documentation of one method of checking consistency models: a row of a table in the manual."""
 
     looks: str
@@ -28,44 +28,44 @@ class Method(NamedTuple):
     """The method's complexity for n reads and writes."""
 
 
-class Rule(NamedTuple):
+class ConsistencyModelEntry(NamedTuple):
     method: Name
     promise: str
     """A short statement of what the model guarantees."""
 
 
-METHODS: Mapping[Name, Method] = {
-    "cycles": Method(
+METHODS: Mapping[Name, CheckingMethodDescription] = {
+    "cycles": CheckingMethodDescription(
         "the dependencies from each read's writer and from list order have no cycle, and there are no "
         "aborted or intermediate reads",
         "nothing",
         "O(n)",
     ),
-    "visibility": Method(
+    "visibility": CheckingMethodDescription(
         "some commit order exists in which a reader that observed a transaction reads its writes or newer "
         "ones",
         "more than a billion transactions × clients, under PRAM and causal",
         "O(n^1.5); O(n × clients) for PRAM and causal",
     ),
-    "guarantee": Method(
+    "guarantee": CheckingMethodDescription(
         "each client's operations on each key, within and across transactions, and the version order that "
         "they require",
         "lists read in conflicting orders; some combinations of guarantees that only PRAM or causal would "
         "prove",
         "O(n); O(n × clients) for several",
     ),
-    "order": Method(
+    "order": CheckingMethodDescription(
         "some order of the transactions explains the history; unobserved write orders are searched",
         "searches longer than half a second; above 5,000 transactions, if neither an order nor a small "
         "counterexample is found",
         "O(n) for lists, O(n × clients) for registers",
     ),
-    "split transactions": Method(
+    "split transactions": CheckingMethodDescription(
         "as order, with each transaction split into its reads followed by its writes",
         "as order",
         "twice that of order",
     ),
-    "other models": Method(
+    "other models": CheckingMethodDescription(
         "violated if a weaker model is violated or a forbidden anomaly is found; holds if a stronger model "
         "holds",
         "histories that satisfy the weaker models and violate the stronger ones",
@@ -73,46 +73,78 @@ METHODS: Mapping[Name, Method] = {
     ),
 }
 
-RULES: Mapping[str, Rule] = {
-    "read-uncommitted": Rule("cycles", "the writes of two transactions do not interleave"),
-    "read-committed": Rule("cycles", "reads see only committed writes"),
-    "monotonic-atomic-view": Rule(
+RULES: Mapping[str, ConsistencyModelEntry] = {
+    "read-uncommitted": ConsistencyModelEntry("cycles", "the writes of two transactions do not interleave"),
+    "read-committed": ConsistencyModelEntry("cycles", "reads see only committed writes"),
+    "monotonic-atomic-view": ConsistencyModelEntry(
         "visibility", "after seeing part of a transaction, a reader sees all of it"
     ),
-    "monotonic-view": Rule("other models", "monotonic-atomic-view, including the transaction's dependencies"),
-    "monotonic-snapshot-read": Rule("other models", "each read sees a snapshot no older than the last"),
-    "cursor-stability": Rule("other models", "no other write comes between a read and its update"),
-    "consistent-view": Rule("other models", "all reads see one consistent state"),
-    "forward-consistent-view": Rule("other models", "consistent-view; the state may be newer than the start"),
-    "read-atomic": Rule("visibility", "a reader sees all of a transaction or none of it"),
-    "ROLA": Rule("other models", "read-atomic, and no update is lost"),
-    "causal-cerone": Rule("visibility", "read-atomic, including everything that the transaction saw"),
-    "prefix": Rule("split transactions", "a reader that sees a transaction sees all earlier commits"),
-    "parallel-snapshot-isolation": Rule("other models", "causal-cerone, and no update is lost"),
-    "repeatable-read": Rule("order", "serializable, except for predicates"),
-    "update-serializable": Rule("other models", "the writers are serializable together with any one reader"),
-    "snapshot-isolation": Rule("order", "reads see one snapshot; writers of a key do not overlap"),
-    "serializable": Rule("order", "transactions appear to run one at a time"),
-    "strong-session-read-uncommitted": Rule("cycles", "read-uncommitted, in each client's order"),
-    "strong-session-read-committed": Rule("cycles", "read-committed, in each client's order"),
-    "strong-session-monotonic-atomic-view": Rule(
+    "monotonic-view": ConsistencyModelEntry(
+        "other models", "monotonic-atomic-view, including the transaction's dependencies"
+    ),
+    "monotonic-snapshot-read": ConsistencyModelEntry(
+        "other models", "each read sees a snapshot no older than the last"
+    ),
+    "cursor-stability": ConsistencyModelEntry(
+        "other models", "no other write comes between a read and its update"
+    ),
+    "consistent-view": ConsistencyModelEntry("other models", "all reads see one consistent state"),
+    "forward-consistent-view": ConsistencyModelEntry(
+        "other models", "consistent-view; the state may be newer than the start"
+    ),
+    "read-atomic": ConsistencyModelEntry("visibility", "a reader sees all of a transaction or none of it"),
+    "ROLA": ConsistencyModelEntry("other models", "read-atomic, and no update is lost"),
+    "causal-cerone": ConsistencyModelEntry(
+        "visibility", "read-atomic, including everything that the transaction saw"
+    ),
+    "prefix": ConsistencyModelEntry(
+        "split transactions", "a reader that sees a transaction sees all earlier commits"
+    ),
+    "parallel-snapshot-isolation": ConsistencyModelEntry(
+        "other models", "causal-cerone, and no update is lost"
+    ),
+    "repeatable-read": ConsistencyModelEntry("order", "serializable, except for predicates"),
+    "update-serializable": ConsistencyModelEntry(
+        "other models", "the writers are serializable together with any one reader"
+    ),
+    "snapshot-isolation": ConsistencyModelEntry(
+        "order", "reads see one snapshot; writers of a key do not overlap"
+    ),
+    "serializable": ConsistencyModelEntry("order", "transactions appear to run one at a time"),
+    "strong-session-read-uncommitted": ConsistencyModelEntry(
+        "cycles", "read-uncommitted, in each client's order"
+    ),
+    "strong-session-read-committed": ConsistencyModelEntry(
+        "cycles", "read-committed, in each client's order"
+    ),
+    "strong-session-monotonic-atomic-view": ConsistencyModelEntry(
         "visibility", "monotonic-atomic-view, in each client's order (AWDIT: read committed)"
     ),
-    "strong-session-read-atomic": Rule(
+    "strong-session-read-atomic": ConsistencyModelEntry(
         "visibility", "read-atomic, and clients see their own writes (AWDIT: read atomic)"
     ),
-    "PRAM": Rule("visibility", "a reader that sees a client's write sees its earlier writes"),
-    "causal": Rule("visibility", "PRAM, and all that the client had seen (AWDIT: causal consistency)"),
-    "strong-session-snapshot-isolation": Rule("order", "snapshot-isolation, in each client's order"),
-    "strong-session-serializable": Rule("order", "serializable, in each client's order"),
-    "strong-read-uncommitted": Rule("cycles", "read-uncommitted, in real time"),
-    "strong-read-committed": Rule("cycles", "read-committed, in real time"),
-    "strong-snapshot-isolation": Rule("order", "snapshot-isolation, in real time"),
-    "strict-serializable": Rule("order", "serializable, in real time"),
-    "read-your-writes": Rule("guarantee", "a client reads its own write or a newer one"),
-    "monotonic-reads": Rule("guarantee", "a client's reads never go back to older versions"),
-    "monotonic-writes": Rule("guarantee", "a client's writes take effect in the order issued"),
-    "writes-follow-reads": Rule("guarantee", "a client's writes come after the versions it has read"),
+    "PRAM": ConsistencyModelEntry(
+        "visibility", "a reader that sees a client's write sees its earlier writes"
+    ),
+    "causal": ConsistencyModelEntry(
+        "visibility", "PRAM, and all that the client had seen (AWDIT: causal consistency)"
+    ),
+    "strong-session-snapshot-isolation": ConsistencyModelEntry(
+        "order", "snapshot-isolation, in each client's order"
+    ),
+    "strong-session-serializable": ConsistencyModelEntry("order", "serializable, in each client's order"),
+    "strong-read-uncommitted": ConsistencyModelEntry("cycles", "read-uncommitted, in real time"),
+    "strong-read-committed": ConsistencyModelEntry("cycles", "read-committed, in real time"),
+    "strong-snapshot-isolation": ConsistencyModelEntry("order", "snapshot-isolation, in real time"),
+    "strict-serializable": ConsistencyModelEntry("order", "serializable, in real time"),
+    "read-your-writes": ConsistencyModelEntry("guarantee", "a client reads its own write or a newer one"),
+    "monotonic-reads": ConsistencyModelEntry("guarantee", "a client's reads never go back to older versions"),
+    "monotonic-writes": ConsistencyModelEntry(
+        "guarantee", "a client's writes take effect in the order issued"
+    ),
+    "writes-follow-reads": ConsistencyModelEntry(
+        "guarantee", "a client's writes come after the versions it has read"
+    ),
 }
 
 
@@ -142,7 +174,7 @@ def stronger_decidable_models(model: str) -> Iterator[str]:
             yield name
 
 
-def format_tables() -> str:
+def format_markdown_tables() -> str:
     """Return the tables of methods and models as Markdown, for docs/reference/transactions.md."""
     names: dict[str, list[str]] = {}
     for other, name in consistency.SYNONYMS.items():
@@ -166,4 +198,6 @@ def format_tables() -> str:
 # Earlier names.
 weaker = weaker_decidable_models
 stronger = stronger_decidable_models
-page = format_tables
+page = format_markdown_tables
+Method = CheckingMethodDescription
+Rule = ConsistencyModelEntry

@@ -84,12 +84,12 @@ class Transactions:
         return len(self.invoke)
 
     @property
-    def events(self) -> int:
+    def event_count(self) -> int:
         """The number of events in the history, including those of the nemesis."""
         return len(self.time)
 
     @property
-    def writers(self) -> NDArray[np.int64]:
+    def owning_transactions(self) -> NDArray[np.int64]:
         """For each micro-operation, whether a read or a write, the transaction that it belongs to."""
         return np.repeat(np.arange(len(self)), np.diff(self.begin))
 
@@ -103,11 +103,11 @@ class Transactions:
         columns |= {name: getattr(self, name)[micro] for name in ("kind", "key", "value", "low", "high")}
         return replace(self, begin=begin, **columns)
 
-    def transaction_of(self, micro: int) -> int:
+    def find_owning_transaction(self, micro: int) -> int:
         """Return the transaction to which a micro-operation belongs."""
         return int(np.searchsorted(self.begin, micro, side="right")) - 1
 
-    def event_index(self, transaction: int) -> int:
+    def get_last_event_index(self, transaction: int) -> int:
         """Return the index of the transaction's completion, or of its invocation if it has none."""
         complete = int(self.complete[transaction])
         return complete if complete >= 0 else int(self.invoke[transaction])
@@ -118,12 +118,12 @@ class Transactions:
             return None
         return self.atoms[value - ATOM] if value >= ATOM else value
 
-    def original_value(self, micro: int) -> Any:
+    def decode_original_value(self, micro: int) -> Any:
         """Return the value that a micro-operation read or wrote, as it appears in the history."""
         value, first = int(self.value[micro]), self.initial.get(int(self.key[micro]), NIL)
         return self.decode_value(first if value == NIL else NIL if value == first else value)
 
-    def original_list(self, micro: int) -> list[Any]:
+    def decode_original_list(self, micro: int) -> list[Any]:
         """Return the list that a micro-operation read, as it appears in the history."""
         elements = self.elements[self.low[micro] : self.high[micro]].tolist()
         first = self.lists.get(int(self.key[micro]), ())
@@ -132,14 +132,14 @@ class Transactions:
             for one in (elements[1:] if elements[:1] == [LACKS_INITIAL] else [*first, *elements])
         ]
 
-    def micro_operations(self, transaction: int) -> list[list[Any]]:
+    def decode_micro_operations(self, transaction: int) -> list[list[Any]]:
         """Return the transaction as it appears in the history, such as [["r", "x", [1, 2]], ["append", "x",
         3]]."""
         found: list[list[Any]] = []
         for at in range(int(self.begin[transaction]), int(self.begin[transaction + 1])):
-            value: Any = self.original_value(at)
+            value: Any = self.decode_original_value(at)
             if self.low[at] >= 0:
-                value = self.original_list(at)
+                value = self.decode_original_list(at)
             elif self.kind[at] == READ and self.outcome[transaction] != OK:
                 value = None
             found.append([NAMES[self.kind[at]], self.keys[self.key[at]], value])
@@ -151,13 +151,16 @@ class Transactions:
         return BrokenHistory(self.source, self.line(event), why)
 
     # Earlier names.
-    of_micro = transaction_of
-    told = original_value
-    told_list = original_list
+    of_micro = find_owning_transaction
+    told = decode_original_value
+    told_list = decode_original_list
     broken = build_error
     name = decode_value
     take = select
-    event = event_index
+    event = get_last_event_index
+    micro_operations = decode_micro_operations
+    events = event_count
+    writers = owning_transactions
 
 
 def from_history(history: History) -> Transactions:
@@ -340,7 +343,7 @@ def _find_first_true(mask: NDArray[np.bool_]) -> Iterator[int]:
 
 
 def _find_event_of_micro_operation(transactions: Transactions, at: int) -> int:
-    return transactions.event_index(transactions.transaction_of(at))
+    return transactions.get_last_event_index(transactions.find_owning_transaction(at))
 
 
 def _format_source_location(transactions: Transactions, at: int) -> str:
@@ -348,8 +351,8 @@ def _format_source_location(transactions: Transactions, at: int) -> str:
 
 
 def _decode_micro_operation(transactions: Transactions, at: int) -> list[Any]:
-    transaction = transactions.transaction_of(at)
-    return transactions.micro_operations(transaction)[at - int(transactions.begin[transaction])]
+    transaction = transactions.find_owning_transaction(at)
+    return transactions.decode_micro_operations(transaction)[at - int(transactions.begin[transaction])]
 
 
 spoken = strip_keyword_colons

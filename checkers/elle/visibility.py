@@ -33,15 +33,15 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _graph, _inference, _visibility, cycles
 from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
-from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._inference import Chains, WritersByKey
-from splitbrain.checkers.elle._visibility import NOTHING, CommitEdges
-from splitbrain.checkers.elle.cases import Case, Explainer, case_from_cycle
-from splitbrain.checkers.elle.cycles import Cycle, Step
-from splitbrain.checkers.elle.graph import Graph, with_order_edges
+from splitbrain.checkers.elle._history import HistoryWithDependencies
+from splitbrain.checkers.elle._inference import TransactionChains, WritersByKey
+from splitbrain.checkers.elle._visibility import NOTHING, CommitOrderEdges
+from splitbrain.checkers.elle.cases import AnomalyCase, EdgeExplainer, build_cycle_case
+from splitbrain.checkers.elle.cycles import Cycle, CycleStep
+from splitbrain.checkers.elle.graph import Graph, add_process_or_realtime_edges
 from splitbrain.checkers.elle.seen import ReadsAndWrites
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import Reason, TransactionNames, value_text
+from splitbrain.checkers.elle.words import EdgeExplanation, TransactionNames, format_transaction_value
 from splitbrain.checkers.linearizability._zones import intern_values
 
 WORK_MAX = 1_000_000_000
@@ -63,10 +63,10 @@ class VisibilityRule(NamedTuple):
     anomaly: str
     sessions: bool
     """Whether a transaction sees its client's earlier transactions."""
-    older: Callable[[_VisibilityGraphs], CommitEdges]
+    older: Callable[[_VisibilityGraphs], CommitOrderEdges]
 
 
-def find_violations(history: History, model: str) -> dict[str, list[Case]]:
+def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, list[AnomalyCase]]:
     """Return examples of violations of `model`, by the anomaly's name, or {} if the model holds.
 
     `model` must be a key of VISIBILITY_RULES. Raises WorkLimitExceeded.
@@ -75,13 +75,13 @@ def find_violations(history: History, model: str) -> dict[str, list[Case]]:
     look = _VisibilityGraphs(history, rule.sessions)
     older = rule.older(look)
     count = int(older.used[0])
-    older = CommitEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
+    older = CommitOrderEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
     found = _find_stale_reads_of_initial_state(look, older) or _find_commit_order_cycles(look, older)
     if not found:
         return {}
     explainer = _VisibilityExplainer(history.explainer(), look, older)
     level = int(rule.sessions)
-    return {rule.anomaly: [case_from_cycle(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
+    return {rule.anomaly: [build_cycle_case(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
 
 
 class _VisibilityGraphs:
@@ -91,56 +91,58 @@ class _VisibilityGraphs:
     before which. If `sessions` is true, both also include the order of each client's transactions.
     """
 
-    def __init__(self, history: History, sessions: bool) -> None:
+    def __init__(self, history: HistoryWithDependencies, sessions: bool) -> None:
         self.transactions = history.transactions
-        self.seen: ReadsAndWrites = history.reads_and_writes()
+        self.seen: ReadsAndWrites = history.collect_reads_and_writes()
         self.happened = history.happened
         self.sessions = sessions
         proven = self.seen.proven
-        self.reading = with_order_edges(
+        self.reading = add_process_or_realtime_edges(
             proven.select_edges(proven.edge == WR), int(sessions), self.transactions, self.happened
         )
         """The edges along which transactions become visible: wr, and process order if sessions count."""
-        self.order = with_order_edges(proven, int(sessions), self.transactions, self.happened)
+        self.order = add_process_or_realtime_edges(proven, int(sessions), self.transactions, self.happened)
 
-    def group_writers(self, chains: Chains) -> WritersByKey:
+    def group_writers_by_key(self, chains: TransactionChains) -> WritersByKey:
         of, key = self.seen.list_writers_and_keys(self.transactions)
-        return _inference.group_writers(of, key, len(self.transactions.keys), len(self.transactions), chains)
+        return _inference.group_writers_by_key(
+            of, key, len(self.transactions.keys), len(self.transactions), chains
+        )
 
-    def partition_by_client(self) -> Chains:
+    def partition_by_client(self) -> TransactionChains:
         process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.process)
         return _inference.partition_by_process(process, self.happened, int(process.max(initial=-1)) + 1)
 
-    def partition_into_single_chain(self) -> Chains:
+    def partition_into_single_chain(self) -> TransactionChains:
         """Return a trivial partition of the transactions, with all of them in one sequence (chain).
 
         It is used to index the writers of each key for checks that do not distinguish clients.
         """
         count = len(self.transactions)
-        return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
+        return TransactionChains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
 
-def _infer_monotonic_view_edges(look: _VisibilityGraphs) -> CommitEdges:
+def _infer_monotonic_view_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
     return _visibility.infer_atomic_visibility_edges(
-        look.seen.reads, look.group_writers(look.partition_into_single_chain()), False
+        look.seen.reads, look.group_writers_by_key(look.partition_into_single_chain()), False
     )
 
 
-def _infer_read_atomic_edges(look: _VisibilityGraphs) -> CommitEdges:
+def _infer_read_atomic_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
     older = _visibility.infer_atomic_visibility_edges(
-        look.seen.reads, look.group_writers(look.partition_into_single_chain()), True
+        look.seen.reads, look.group_writers_by_key(look.partition_into_single_chain()), True
     )
     if not look.sessions:
         return older
     chains = look.partition_by_client()
     return _concatenate_edges(
-        older, _visibility.infer_session_edges(look.seen.reads, look.group_writers(chains), chains)
+        older, _visibility.infer_session_edges(look.seen.reads, look.group_writers_by_key(chains), chains)
     )
 
 
-def _concatenate_edges(one: CommitEdges, other: CommitEdges) -> CommitEdges:
+def _concatenate_edges(one: CommitOrderEdges, other: CommitOrderEdges) -> CommitOrderEdges:
     first, second = int(one.used[0]), int(other.used[0])
-    return CommitEdges(
+    return CommitOrderEdges(
         np.concatenate([one.source[:first], other.source[:second]]),
         np.concatenate([one.target[:first], other.target[:second]]),
         np.concatenate([one.read[:first], other.read[:second]]),
@@ -148,7 +150,7 @@ def _concatenate_edges(one: CommitEdges, other: CommitEdges) -> CommitEdges:
     )
 
 
-def _infer_pram_edges(look: _VisibilityGraphs) -> CommitEdges:
+def _infer_pram_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
     return _infer_edges_from_clocks(
         look,
         look.partition_by_client(),
@@ -156,7 +158,7 @@ def _infer_pram_edges(look: _VisibilityGraphs) -> CommitEdges:
     )
 
 
-def _infer_causal_edges(look: _VisibilityGraphs) -> CommitEdges:
+def _infer_causal_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
     graph = look.reading
     every = np.ones(KINDS, np.bool_)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
@@ -177,15 +179,17 @@ def _infer_causal_edges(look: _VisibilityGraphs) -> CommitEdges:
 
 
 def _infer_edges_from_clocks(
-    look: _VisibilityGraphs, chains: Chains, set_clocks: Callable[[Chains, int, NDArray[np.int32]], None]
-) -> CommitEdges:
+    look: _VisibilityGraphs,
+    chains: TransactionChains,
+    set_clocks: Callable[[TransactionChains, int, NDArray[np.int32]], None],
+) -> CommitOrderEdges:
     count = len(look.transactions)
     if count * chains.number > WORK_MAX:
         raise WorkLimitExceeded(
             f"{count} transactions, up to {chains.number} at once, are too many to compare"
         )
-    older = _visibility.allocate_commit_edges(1024)
-    writers = look.group_writers(chains)
+    older = _visibility.allocate_commit_order_edges(1024)
+    writers = look.group_writers_by_key(chains)
     clock = np.empty((count, min(_inference.CLOCK, chains.number)), np.int32)
     for block in range(0, chains.number, _inference.CLOCK):
         set_clocks(chains, block, clock)
@@ -214,7 +218,9 @@ VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
 # --- Cycles and their explanations ---------------------------------------------------------------------
 
 
-def _find_stale_reads_of_initial_state(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
+def _find_stale_reads_of_initial_state(
+    look: _VisibilityGraphs, older: CommitOrderEdges
+) -> list[tuple[CycleStep, ...]]:
     """Find transactions that read a key's initial state although a write of that key was visible to them.
 
     `older` has the inferred commit-order edges, in which such a read appears as an edge to the initial state.
@@ -224,12 +230,14 @@ def _find_stale_reads_of_initial_state(look: _VisibilityGraphs, older: CommitEdg
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
         seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])
         found.append(
-            cycles.normalize_cycle([*_find_visibility_path(look, seen, reader), Step(reader, RW, SEEN)])
+            cycles.normalize_cycle([*_find_visibility_path(look, seen, reader), CycleStep(reader, RW, SEEN)])
         )
     return found
 
 
-def _find_commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
+def _find_commit_order_cycles(
+    look: _VisibilityGraphs, older: CommitOrderEdges
+) -> list[tuple[CycleStep, ...]]:
     count = len(look.transactions)
     edge = np.full(len(older.source), WW + KINDS * SEEN, np.int8)
     graph = look.order.with_edges(Graph(count, count, older.source, older.target, edge))
@@ -251,7 +259,7 @@ def _find_commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> li
             searchable, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000
         )
         steps = [
-            Step(int(searchable.origin[at]), *divmod(int(searchable.how[at]), KINDS)[::-1])
+            CycleStep(int(searchable.origin[at]), *divmod(int(searchable.how[at]), KINDS)[::-1])
             for at in edges.tolist()
         ]
         found.append(cycles.normalize_cycle(steps))
@@ -260,17 +268,17 @@ def _find_commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> li
 
 @dataclass(frozen=True)
 class _VisibilityExplainer:
-    """Explains a cycle with edges that follow from visibility. Implements `cases.Explainer`."""
+    """Explains a cycle with edges that follow from visibility. Implements `cases.EdgeExplainer`."""
 
-    explainer: Explainer
+    explainer: EdgeExplainer
     look: _VisibilityGraphs
-    older: CommitEdges
+    older: CommitOrderEdges
 
     @property
     def transactions(self) -> Transactions:
         return self.explainer.transactions
 
-    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
         if step.premise != SEEN:
             return self.explainer.reason(names, level, step, to)
         reads, older, columns = self.look.seen.reads, self.older, self.transactions
@@ -282,11 +290,11 @@ class _VisibilityExplainer:
         row = int(older.read[follows.argmax()])
         reader, at = int(reads.reader[row]), int(reads.micro[row])
         key = columns.keys[reads.key[row]]
-        saw = columns.micro_operations(reader)[at - int(columns.begin[reader])][2]
-        read = f"{names[reader]} read {key} = {value_text(saw)}"
+        saw = columns.decode_micro_operations(reader)[at - int(columns.begin[reader])][2]
+        read = f"{names[reader]} read {key} = {format_transaction_value(saw)}"
         if step.kind == RW:
             missed = self._find_last_written_value(to, key)
-            return Reason(f"{read}, without {names[to]}'s {missed}", key, saw, missed)
+            return EdgeExplanation(f"{read}, without {names[to]}'s {missed}", key, saw, missed)
         first = self._find_last_written_value(step.transaction, key)
         way = _find_visibility_path(self.look, step.transaction, reader)
         known = ", and ".join(
@@ -297,19 +305,19 @@ class _VisibilityExplainer:
             f"{read} of {names[to]}, although it had seen {names[step.transaction]}, so {first} was there "
             f"before that ({known})"
         )
-        return Reason(why, key, first, self._find_last_written_value(to, key))
+        return EdgeExplanation(why, key, first, self._find_last_written_value(to, key))
 
     def _find_last_written_value(self, transaction: int, key: Any) -> Any:
         """Return the last value that the transaction wrote to the key."""
-        done = self.transactions.micro_operations(transaction)
+        done = self.transactions.decode_micro_operations(transaction)
         return [value for f, of, value in done if f != "r" and of == key][-1]
 
 
-def _find_visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Step]:
+def _find_visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[CycleStep]:
     """Return a short path of wr and process edges that shows why transaction `goal` must see `start`."""
     process, reads = look.transactions.process, look.seen.reads
     if look.sessions and process[start] == process[goal]:
-        return [Step(start, PROCESS, 0)]
+        return [CycleStep(start, PROCESS, 0)]
     text = (reads.writer == start) & (reads.reader == goal)
     if look.sessions and not text.any():
         # Look for a read by goal's client, up to goal, of a transaction of start's client, from start on.
@@ -318,9 +326,9 @@ def _find_visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> lis
     if text.any():
         row = int(text.argmax())
         writer, reader = int(reads.writer[row]), int(reads.reader[row])
-        steps = [Step(start, PROCESS, 0)] if writer != start else []
-        steps.append(Step(writer, WR, 0))
-        return [*steps, Step(reader, PROCESS, 0)] if reader != goal else steps
+        steps = [CycleStep(start, PROCESS, 0)] if writer != start else []
+        steps.append(CycleStep(writer, WR, 0))
+        return [*steps, CycleStep(reader, PROCESS, 0)] if reader != goal else steps
     graph = look.reading
     rows = _graph.build_sparse_graph(
         *_graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
@@ -328,7 +336,7 @@ def _find_visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> lis
     anywhere = np.zeros(graph.nodes, np.int32)
     _graph.find_shortest_path(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
     return [
-        Step(int(rows.origin[at]), int(rows.how[at]), 0)
+        CycleStep(int(rows.origin[at]), int(rows.how[at]), 0)
         for at in _graph.trace_path_edges(rows, start, goal).tolist()
     ]
 

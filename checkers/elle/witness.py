@@ -21,11 +21,11 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _execution, _graph, _inference
 from splitbrain.checkers.elle._graph import KINDS, RW, SERIALIZABLE, WW
-from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._inference import Chains, ReadTable
-from splitbrain.checkers.elle.graph import Graph, with_order_edges
+from splitbrain.checkers.elle._history import HistoryWithDependencies
+from splitbrain.checkers.elle._inference import ReadTable, TransactionChains
+from splitbrain.checkers.elle.graph import Graph, add_process_or_realtime_edges
 
-OrderFinder = Callable[[NDArray[np.int64], History, str, int], list[int] | None]
+OrderFinder = Callable[[NDArray[np.int64], HistoryWithDependencies, str, int], list[int] | None]
 """A function that finds a valid order of a short history, close to the given one
 (`orders.find_acyclic_order`)."""
 
@@ -39,22 +39,22 @@ PART_MAX = 1000
 _EVERY = np.ones(KINDS * (SERIALIZABLE + 1), np.bool_)
 
 
-def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
+def guess_serial_order(history: HistoryWithDependencies, graph: Graph) -> NDArray[np.int64]:
     """Guess a serial order of the transactions, by running them one at a time against a simulated database.
 
     The order follows the dependencies in `graph` where possible. Return the position of each node of `graph`
     in that order.
     """
-    transactions, seen = history.transactions, history.reads_and_writes()
+    transactions, seen = history.transactions, history.collect_reads_and_writes()
     count = len(transactions)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, _ = _graph.strongly_connected_components(*rows, _EVERY)
-    row = Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
-    writers = _inference.group_writers(
+    row = TransactionChains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
+    writers = _inference.group_writers_by_key(
         *seen.list_writers_and_keys(transactions), len(transactions.keys), count, row
     )
     over = np.full(graph.nodes, -1)  # auxiliary nodes go first
-    over[:count] = np.where(transactions.complete >= 0, transactions.complete, transactions.events)
+    over[:count] = np.where(transactions.complete >= 0, transactions.complete, transactions.event_count)
     is_read = np.zeros(graph.nodes, np.bool_)
     is_read[seen.reads.writer[seen.reads.writer >= 0]] = True
     rank = np.empty(graph.nodes, np.int64)
@@ -64,7 +64,7 @@ def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
     )
 
 
-class OrderAttempt(NamedTuple):
+class AcyclicOrderSearchResult(NamedTuple):
     """The result of an attempt to order the transactions so that there is no forbidden dependency cycle."""
 
     explained: bool
@@ -75,38 +75,40 @@ class OrderAttempt(NamedTuple):
     """A mask of the transactions for which, on their own, no order was found."""
 
 
-def search_acyclic_order(history: History, family: str, level: int, settle: OrderFinder) -> OrderAttempt:
+def search_acyclic_order(
+    history: HistoryWithDependencies, family: str, level: int, settle: OrderFinder
+) -> AcyclicOrderSearchResult:
     """Try to find an order of the transactions that causes no cycle of the type `family`, such as "G2".
 
     `level` 1 adds process order to the dependencies, and 2 adds real-time order. The search starts from a
     guess. While that causes cycles, it calls `settle` to reorder the transactions around each cycle. It gives
     up after TRIES rounds. The result says whether it succeeded, and has the last order tried.
     """
-    turn = guess_serial_order(history, history.guide_graph(level))
+    turn = guess_serial_order(history, history.build_graph_for_guessing_order(level))
     for number in range(TRIES):
         circles = _find_cycles_of_guessed_order(history, turn, family, level)
         if circles is None:
-            return OrderAttempt(True, turn)
+            return AcyclicOrderSearchResult(True, turn)
         for around, its_turn in circles.iter_transactions_near_cycles(turn, NEIGHBOURHOOD_RADIUS << number):
             if around.sum() > PART_MAX:
-                return OrderAttempt(False, turn)
+                return AcyclicOrderSearchResult(False, turn)
             members = np.flatnonzero(around)
             order = settle(turn[members], history.select_transactions(around), family, level)
             if order is None:
-                return OrderAttempt(False, turn, around)
+                return AcyclicOrderSearchResult(False, turn, around)
             moved = members[order]
             moved = moved[its_turn[moved]]
             turn[moved] = np.sort(turn[moved])
-    return OrderAttempt(False, turn)
+    return AcyclicOrderSearchResult(False, turn)
 
 
-def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: int) -> Graph:
+def _build_dependency_graph(history: HistoryWithDependencies, turn: NDArray[np.int64], level: int) -> Graph:
     """Return the dependency graph that results if the writes happened in a guessed serial order.
 
     `turn[t]` is the position of transaction t in that order. `level` 1 adds process order to the graph, and 2
     adds real-time order.
     """
-    transactions, seen = history.transactions, history.reads_and_writes()
+    transactions, seen = history.transactions, history.collect_reads_and_writes()
     count, reads = len(transactions), seen.reads
     of, key = seen.list_writers_and_keys(transactions)
     of = of.astype(np.int64)
@@ -121,14 +123,14 @@ def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: in
     there = there[key[following[there]] == reads.key[there]]
     there = there[of[following[there]] != reads.reader[there]]
     missed, reader = of[following[there]], reads.reader[there]
-    graph = with_order_edges(seen.proven, level, transactions, history.happened)
+    graph = add_process_or_realtime_edges(seen.proven, level, transactions, history.happened)
     edge = np.repeat(np.array([WW, RW], np.int8), (len(after), len(there)))
     source, target = np.concatenate([of[after], reader]), np.concatenate([of[after + 1], missed])
     return graph.with_edges(Graph(count, graph.nodes, source.astype(np.int32), target.astype(np.int32), edge))
 
 
 def _find_cycles_of_guessed_order(
-    history: History, turn: NDArray[np.int64], family: str, level: int
+    history: HistoryWithDependencies, turn: NDArray[np.int64], family: str, level: int
 ) -> _CyclesOfGuessedOrder | None:
     """Return the dependency cycles that a guessed serial order causes, or None if there are none.
 
@@ -147,7 +149,7 @@ def _find_cycles_of_guessed_order(
         return None
     circle = np.where(np.bincount(component, minlength=number)[component] > 1, component, -1)
     circle = circle.reshape(-1, copies).max(axis=1)
-    return _CyclesOfGuessedOrder(history.reads_and_writes().reads, history.happened, circle)
+    return _CyclesOfGuessedOrder(history.collect_reads_and_writes().reads, history.happened, circle)
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,5 +191,5 @@ executed = guess_serial_order
 # Earlier names.
 Settle = OrderFinder
 NEAR = NEIGHBOURHOOD_RADIUS
-Attempt = OrderAttempt
+Attempt = AcyclicOrderSearchResult
 explains = search_acyclic_order

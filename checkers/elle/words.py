@@ -29,12 +29,12 @@ class TransactionNames(dict[int, str]):
 
     def __missing__(self, transaction: int) -> str:
         if len(self) >= NAMED_MAX:
-            return f"the transaction at event {self._transactions.event_index(transaction)}"
+            return f"the transaction at event {self._transactions.get_last_event_index(transaction)}"
         return self.setdefault(transaction, f"T{len(self) + 1}")
 
 
 @dataclass(frozen=True, slots=True)
-class Reason:
+class EdgeExplanation:
     """The explanation of one dependency between two transactions."""
 
     why: str
@@ -45,7 +45,7 @@ class Reason:
     """The value of `key` that the second transaction wrote or read."""
 
 
-def value_text(value: Any) -> str:
+def format_transaction_value(value: Any) -> str:
     if not isinstance(value, list):
         return format_value_unquoted(value)
     if len(value) > SHOWN_MAX:
@@ -54,12 +54,12 @@ def value_text(value: Any) -> str:
     return f"[{' '.join(map(format_value_unquoted, value))}]"
 
 
-def transaction_text(transactions: Transactions, transaction: int, *, short: bool = False) -> str:
+def describe_transaction(transactions: Transactions, transaction: int, *, short: bool = False) -> str:
     """Describe a transaction as "process 3 read x = 4, wrote y = 5" or, if `short`, as "r x 4, w y 5"."""
     ok = transactions.outcome[transaction] == OK
     done = []
-    for f, key, value in transactions.micro_operations(transaction):
-        text = value_text(value)
+    for f, key, value in transactions.decode_micro_operations(transaction):
+        text = format_transaction_value(value)
         if short:
             done.append(f"{f} {key} {text if ok or f != 'r' else '?'}")
         elif f == "r":
@@ -73,25 +73,29 @@ def transaction_text(transactions: Transactions, transaction: int, *, short: boo
     return f"process {transactions.process[transaction]}{outcome} {what}"
 
 
-def time_text(transactions: Transactions, event: int) -> str:
+def format_event_time(transactions: Transactions, event: int) -> str:
     """Format an event's time, or its index if it has no time."""
     time = int(transactions.time[event])
     return f"at {time / 1e9:.6f} s" if time > 0 else f"at event {event}"
 
 
-def order_reason(
+def explain_process_or_realtime_edge(
     transactions: Transactions, names: TransactionNames, one: int, other: int, kind: str
-) -> Reason:
+) -> EdgeExplanation:
     """Explain why transaction `one` precedes `other` in the order `kind`, "process" or "realtime"."""
     over, begun = int(transactions.complete[one]), int(transactions.invoke[other])
     if kind == "process":
-        return Reason(f"process {transactions.process[one]} did {names[one]} before {names[other]}")
-    return Reason(
-        f"{names[one]} was over {time_text(transactions, over)}, before {names[other]} began "
-        f"{time_text(transactions, begun)}"
+        return EdgeExplanation(f"process {transactions.process[one]} did {names[one]} before {names[other]}")
+    return EdgeExplanation(
+        f"{names[one]} was over {format_event_time(transactions, over)}, before {names[other]} began "
+        f"{format_event_time(transactions, begun)}"
     )
 
 
 # Earlier names.
 Names = TransactionNames
-moment = time_text
+moment = format_event_time
+Reason = EdgeExplanation
+value_text = format_transaction_value
+transaction_text = describe_transaction
+order_reason = explain_process_or_realtime_edge

@@ -438,7 +438,7 @@ def _push_candidate_operations(
             continue
         stamps[class_] = stamp
         if register and kind in (READ, CAS) and ops[op, OBSERVED] != state:
-            wanting = _add_awaited_value(ops[op, OBSERVED], wanting, stamps, demanded, registers)
+            wanting = _record_needed_register_value(ops[op, OBSERVED], wanting, stamps, demanded, registers)
             continue
         if kind == FAILED_CAS:
             dislike = True
@@ -474,7 +474,9 @@ def _move_writer_to_front(value: int, ops: Shorts, stack: Shorts, bottom: int, t
 
 
 @njit(cache=True, nogil=True)
-def _add_awaited_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
+def _record_needed_register_value(
+    value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints
+) -> int:
     """Record that an operation can be linearized only once the register holds `value`.
 
     `demanded` lists such values without duplicates, and `wanting` is its length. Return the new length.
@@ -533,7 +535,7 @@ def _push_crashed_candidate_operations(
                 continue
             observed = crashed[class_, OBSERVED]
             if crashed[class_, KIND] == CAS and observed != _get_model_state(configurations, row):
-                wanting = _add_awaited_value(observed, wanting, stamps, demanded, registers)
+                wanting = _record_needed_register_value(observed, wanting, stamps, demanded, registers)
             else:
                 stack[top, 0], stack[top, 1] = row, -2 - class_
                 top += 1

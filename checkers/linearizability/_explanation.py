@@ -21,7 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.register_columns import Registers
+from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers.linearizability._register_picture import build_register_diagram
 from splitbrain.checkers.linearizability._strings import MisplacedAppend
@@ -43,7 +43,7 @@ class ZoneExplainer:
     def __init__(
         self,
         history: History,
-        columns: Registers,
+        columns: RegisterOperations,
         key: int,
         ends: NDArray[np.int64],
         texts: Sequence[str] | None = None,
@@ -80,10 +80,10 @@ class ZoneExplainer:
         else:
             kind, summary, operations = self._explain_zone_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
-        accused = self._find_operation_proving_effect(operations[0])
+        accused = self._find_proof_that_operation_took_effect(operations[0])
         operations = [one for one in operations if one >= 0]
-        operations += [self._find_operation_proving_effect(one) for one in operations]
-        operations += self._find_linking_cas_operations(operations)
+        operations += [self._find_proof_that_operation_took_effect(one) for one in operations]
+        operations += self._find_cas_operations_between_values(operations)
         operations += [writer for one in operations for writer in self._find_writer_of_observed_value(one)]
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
         name = self.history.keys[self.key]
@@ -95,12 +95,12 @@ class ZoneExplainer:
         named = sorted({*rows, *self.failed, *self.columns.row[ordering].tolist()})
         details = {
             "kind": kind,
-            "operations": [describe.describe(self.history, row) for row in named],
+            "operations": [describe.describe_operation(self.history, row) for row in named],
             **build_register_diagram(
                 self.history,
                 rows,
                 guilty,
-                trusted=self._find_cas_rows_assumed_legal(operations),
+                trusted=self._find_cas_rows_without_shown_writer(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
@@ -115,7 +115,7 @@ class ZoneExplainer:
             details=details,
         )
 
-    def _find_linking_cas_operations(self, shown: Sequence[int]) -> list[int]:
+    def _find_cas_operations_between_values(self, shown: Sequence[int]) -> list[int]:
         """Return the compare-and-sets that connect the values which the operations in `shown` read or wrote.
 
         For example, if one operation wrote 1 and another read 3, the result may be cas(1, 2) and cas(2, 3).
@@ -181,7 +181,7 @@ class ZoneExplainer:
             values.append(int(self.columns.observed[writer]))
         return values
 
-    def _find_cas_rows_assumed_legal(self, shown: Sequence[int]) -> list[int]:
+    def _find_cas_rows_without_shown_writer(self, shown: Sequence[int]) -> list[int]:
         """Return the compare-and-sets in `shown` that a diagram of those operations must assume to be legal.
 
         Such a compare-and-set expects a value whose write is not in `shown`, or a value that was written
@@ -223,8 +223,8 @@ class ZoneExplainer:
         }
 
     def _describe_operation(self, at: int) -> str:
-        text = describe.describe(self.history, int(self.columns.row[at]))
-        witness = self._find_operation_proving_effect(at)
+        text = describe.describe_operation(self.history, int(self.columns.row[at]))
+        witness = self._find_proof_that_operation_took_effect(at)
         return (
             text
             if witness == at
@@ -234,13 +234,15 @@ class ZoneExplainer:
     def _format_observed_value(self, at: int) -> str:
         """Format the value that the operation read or expected."""
         if self.texts is not None:
-            return describe.value_text(self.texts[self.columns.observed[at]])
-        return describe.value_text(_get_observed_value(self.history, int(self.columns.row[at])))
+            return describe.format_value_shortened(self.texts[self.columns.observed[at]])
+        return describe.format_value_shortened(_get_observed_value(self.history, int(self.columns.row[at])))
 
     def _format_written_value(self, at: int) -> str:
         if self.texts is not None:
-            return describe.value_text(self.texts[self.columns.written[at]])
-        return describe.value_text(_get_written_value(self.history.ops[int(self.columns.start[at])]))
+            return describe.format_value_shortened(self.texts[self.columns.written[at]])
+        return describe.format_value_shortened(
+            _get_written_value(self.history.ops[int(self.columns.start[at])])
+        )
 
     # Each method below returns the kind of violation, the summary, and the operations that the summary names,
     # with the accused operation first.
@@ -252,10 +254,17 @@ class ZoneExplainer:
         failed = (operations.key == self.key) & (operations.outcome == FAIL)
         for row in np.flatnonzero(failed & (operations.invoke < self.columns.finish[reader])).tolist():
             op = self.history.ops[int(operations.invoke[row])]
-            if fs[row] not in ("read", "get") and describe.value_text(_get_written_value(op)) == value:
+            if (
+                fs[row] not in ("read", "get")
+                and describe.format_value_shortened(_get_written_value(op)) == value
+            ):
                 self.failed.append(row)
                 text = f"{self._describe_operation(reader)}, a value that only a failed write had attempted: "
-                return "Read of a failed write", text + f"{describe.describe(self.history, row)}.", [reader]
+                return (
+                    "Read of a failed write",
+                    text + f"{describe.describe_operation(self.history, row)}.",
+                    [reader],
+                )
         written = [
             _get_written_value(self.history.ops[int(self.columns.start[one])])
             for one in self.writers[self.writers >= 0]
@@ -291,7 +300,7 @@ class ZoneExplainer:
 
     def _explain_order_violation(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        finished = self._find_operation_proving_effect(finished)
+        finished = self._find_proof_that_operation_took_effect(finished)
         for writer in self._find_writer_of_observed_value(finished):
             if columns.start[writer] > columns.finish[finished]:  # a simpler violation than the one found
                 started = writer
@@ -309,7 +318,7 @@ class ZoneExplainer:
             return "Read from the future", summary, [finished, started]
         chain = self._find_cas_chain_ends(finished, started)
         why = f" although {self._format_observed_value(started)} had already been replaced"
-        if chain and self._format_observed_value(started) == describe.value_text(None):
+        if chain and self._format_observed_value(started) == describe.format_value_shortened(None):
             why = f": it found no value, although {self._format_written_value(chain[0])} had been written"
         summary = (
             f"{self._describe_operation(started)}{why}: {' and '.join(map(self._describe_operation, chain))}"
@@ -342,10 +351,10 @@ class ZoneExplainer:
     def _explain_zone_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
         columns = self.columns
         f_a, f_b = (
-            self._find_operation_proving_effect(f_a) if f_a >= 0 else f_a,
-            self._find_operation_proving_effect(f_b),
+            self._find_proof_that_operation_took_effect(f_a) if f_a >= 0 else f_a,
+            self._find_proof_that_operation_took_effect(f_b),
         )
-        new_writer = self._find_originating_write(f_b)
+        new_writer = self._find_write_at_start_of_cas_chain(f_b)
         s_a = self._find_first_stale_read(s_a, f_b)
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
         if columns.finish[new_writer] < columns.start[s_a]:
@@ -370,7 +379,7 @@ class ZoneExplainer:
         summary = f"{self._describe_operation(s_a)}, but {since}{self._describe_operation(f_b)}{note}. "
         if f_a < 0:
             made = "is" if columns.observed[s_a] == self.key else "derives from"
-            is_empty = made == "is" and old == describe.value_text(None)
+            is_empty = made == "is" and old == describe.format_value_shortened(None)
             summary += _FOUND_NO_VALUE if is_empty else f"And {old} {made} the initial value."
         else:
             summary += (
@@ -403,7 +412,7 @@ class ZoneExplainer:
                 return int(began_late[np.argmin(self.ends[began_late])])
         return late
 
-    def _find_operation_proving_effect(self, at: int) -> int:
+    def _find_proof_that_operation_took_effect(self, at: int) -> int:
         """Return the operation whose completion proves that the operation `at` took effect.
 
         Normally that is `at` itself. If `at` crashed, it is the first completed operation that observed its
@@ -434,7 +443,7 @@ class ZoneExplainer:
         writer = int(self.writers[value]) if value >= 0 else -1
         return [] if writer < 0 else [writer]
 
-    def _find_originating_write(self, at: int) -> int:
+    def _find_write_at_start_of_cas_chain(self, at: int) -> int:
         """Return the plain write from which the value of the operation `at` derives.
 
         For example, after write(1) and cas(1, 2), a read of 2 derives from write(1).
@@ -459,19 +468,26 @@ class ZoneExplainer:
 def build_misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evidence:
     """Build the evidence for an appended string that was read at two different positions."""
     one, other = found.reads
-    piece = describe.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
-    first, second = (f"{describe.value_text(text) if text else 'nothing'}" for text in found.after)
+    piece = describe.format_value_shortened(
+        history.ops[int(history.operations.invoke[found.makers[0]])].value
+    )
+    first, second = (
+        f"{describe.format_value_shortened(text) if text else 'nothing'}" for text in found.after
+    )
     if len(found.makers) > 1:
         kind = "Appended twice" if one == other else "Two orders"
-        description = "; ".join(describe.describe(history, read) for read in found.all_reads)
+        description = "; ".join(describe.describe_operation(history, read) for read in found.all_reads)
         description += f". {piece} is at {found.positions} positions there, and too few appends wrote it"
     elif one == other:
-        kind, description = "Appended twice", f"{describe.describe(history, one)}, which has {piece}"
+        kind, description = (
+            "Appended twice",
+            f"{describe.describe_operation(history, one)}, which has {piece}",
+        )
         description += f" both after {first} and after {second}"
     else:
         kind = "Two orders"
-        description = f"{describe.describe(history, one)}, which has {piece} after {first}; but "
-        description += f"{describe.describe(history, other)}, which has it after {second}"
+        description = f"{describe.describe_operation(history, one)}, which has {piece} after {first}; but "
+        description += f"{describe.describe_operation(history, other)}, which has it after {second}"
     name = history.keys[found.key]
     where = "" if name is None else f" on key {name}"
     rows = sorted({one, other, *found.all_reads, *found.makers})
@@ -482,7 +498,7 @@ def build_misplaced_append_evidence(history: History, found: MisplacedAppend) ->
         key=name,
         details={
             "kind": kind,
-            "operations": [describe.describe(history, row) for row in rows],
+            "operations": [describe.describe_operation(history, row) for row in rows],
             **build_register_diagram(history, rows, None, f"{kind}: {description}."),
         },
     )
@@ -491,7 +507,7 @@ def build_misplaced_append_evidence(history: History, found: MisplacedAppend) ->
 class VersionExplainer:
     """Builds the evidence for a violation that `_versioned.check_versions` found on one key."""
 
-    def __init__(self, history: History, columns: Registers, key: int) -> None:
+    def __init__(self, history: History, columns: RegisterOperations, key: int) -> None:
         self.history = history
         self.columns = columns
         self.key = key
@@ -533,7 +549,10 @@ class VersionExplainer:
             key=name,
             details={
                 "kind": kind,
-                "operations": [*text, *map(partial(describe.describe, self.history), rows[len(shown) :])],
+                "operations": [
+                    *text,
+                    *map(partial(describe.describe_operation, self.history), rows[len(shown) :]),
+                ],
                 **build_register_diagram(
                     self.history,
                     rows,
@@ -570,7 +589,7 @@ class VersionExplainer:
         return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])
 
     def _describe_operation(self, at: int) -> str:
-        text = describe.describe(self.history, int(self.columns.row[at]))
+        text = describe.describe_operation(self.history, int(self.columns.row[at]))
         return f"{text} with version {self._get_reported_version(at)}"
 
 

@@ -148,12 +148,12 @@ def _find_best_partial_linearization(
 
 
 def _format_call(call: Call) -> str:
-    argument = "" if call.argument is None else f" {describe.value_text(call.argument)}"
+    argument = "" if call.argument is None else f" {describe.format_value_shortened(call.argument)}"
     if call.result is UNKNOWN:
         return f"{call.f}{argument} ?"
     if call.result is None or call.result == call.argument:
         return f"{call.f}{argument}" if argument else f"{call.f} -> nothing"
-    return f"{call.f}{argument} -> {describe.value_text(call.result)}"
+    return f"{call.f}{argument} -> {describe.format_value_shortened(call.result)}"
 
 
 def _format_state(state: Any) -> str:
@@ -162,7 +162,7 @@ def _format_state(state: Any) -> str:
         return "[" + ", ".join(map(_format_state, state)) + "]"
     if isinstance(state, frozenset):
         return "{" + ", ".join(sorted(map(_format_state, state))) + "}"
-    return describe.value_text(to_json_number(state) if isinstance(state, Fraction) else state)
+    return describe.format_value_shortened(to_json_number(state) if isinstance(state, Fraction) else state)
 
 
 # Earlier names.

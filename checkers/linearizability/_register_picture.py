@@ -14,7 +14,7 @@ from splitbrain.harness.history import FAIL, History
 _FAILED = "failed cas"
 
 
-class _FailedCasRegister(CasRegister):
+class _DiagramRegisterModel(CasRegister):
     """A register model for diagrams, which also checks failed compare-and-sets.
 
     A cas may fail only if the register does not hold the expected value. A diagram shows only some of the
@@ -73,9 +73,11 @@ def build_register_diagram(
         values |= {make_hashable(call.argument[0]) for call in calls if call.f in ("cas", _FAILED)}
     best = None
     for value in sorted(values, key=repr):
-        drawn = build_diagram(history, _FailedCasRegister(value, given), rows, why, calls, without)
+        drawn = build_diagram(history, _DiagramRegisterModel(value, given), rows, why, calls, without)
         if drawn is not None and (best is None or len(drawn["order"]) > len(best["order"])):
             best = drawn
-    if best is None or (accused is None and describe.describe(history, rows[best["stuck"]]) not in why):
+    if best is None or (
+        accused is None and describe.describe_operation(history, rows[best["stuck"]]) not in why
+    ):
         return {}
     return {"picture": best}

@@ -14,7 +14,7 @@ import numpy as np
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers.linearizability._register_picture import build_register_diagram
-from splitbrain.checkers.linearizability._search import Ints, Problem
+from splitbrain.checkers.linearizability._search import Ints, SearchProblem
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
@@ -23,7 +23,7 @@ KIND = "Stale read"
 
 @dataclass(frozen=True, slots=True)
 class StaleRead:
-    """A stale read and the writes that prove it stale, as indices into the operations of a `Problem`."""
+    """A stale read and the writes that prove it stale, as indices into a `SearchProblem`'s operations."""
 
     read: int
     replaced: int
@@ -32,7 +32,7 @@ class StaleRead:
     """The last write of the read's value, or -1 if that is the initial value."""
 
 
-def find_stale_read(problem: Problem, read: int) -> StaleRead | None:
+def find_stale_read(problem: SearchProblem, read: int) -> StaleRead | None:
     """Check whether the operation at index `read` of `problem` is a read of an already overwritten value.
 
     Return the read with the writes that prove this, or None if there is no such proof.
@@ -61,15 +61,15 @@ def build_stale_read_evidence(
     read, replaced = int(rows[found.read]), int(rows[found.replaced])
     operations, time = history.operations, history.time
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9
-    shown = describe.value_text(history.results(operations.take(np.array([read])))[0])
-    summary = f"{describe.describe(history, read)}, but {gap:.3f} s before that began, "
-    summary += f"{describe.describe(history, replaced)}. "
+    shown = describe.format_value_shortened(history.results(operations.take(np.array([read])))[0])
+    summary = f"{describe.describe_operation(history, read)}, but {gap:.3f} s before that began, "
+    summary += f"{describe.describe_operation(history, replaced)}. "
     named = [replaced, read]
     if found.writer >= 0:
         writer = int(rows[found.writer])
         named = [writer, *named]
-        summary += f"And {shown} is the older value: {describe.describe(history, writer)}."
-    elif shown == describe.value_text(None):
+        summary += f"And {shown} is the older value: {describe.describe_operation(history, writer)}."
+    elif shown == describe.format_value_shortened(None):
         summary += "It found no value, although the register had been written."
     else:
         summary += f"And {shown} is the initial value."
@@ -83,7 +83,7 @@ def build_stale_read_evidence(
         key=name,
         details={
             "kind": KIND,
-            "operations": [describe.describe(history, row) for row in named],
+            "operations": [describe.describe_operation(history, row) for row in named],
             **build_register_diagram(
                 history,
                 named,

@@ -48,11 +48,11 @@ __all__ = [
     "TABLE",
     "TABLE_READ_ONLY",
     "WRITE",
-    "Problem",
-    "Result",
+    "SearchProblem",
+    "SearchResult",
     "load",
     "load_kernels",
-    "search",
+    "search_for_linearization",
 ]
 
 _MOVES = 20_000
@@ -67,7 +67,7 @@ Shorts = NDArray[np.int32]
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class SearchProblem:
     """The input of a search: the operations on one object, as columns of equal length in invocation order."""
 
     kind: NDArray[np.int8]
@@ -82,7 +82,7 @@ class Problem:
     initial: int
     horizon: int
 
-    def select_operations(self, which: NDArray[np.bool_]) -> Problem:
+    def select_operations(self, which: NDArray[np.bool_]) -> SearchProblem:
         return replace(
             self,
             kind=self.kind[which],
@@ -104,7 +104,7 @@ Verdict = Literal["linearizable", "not linearizable", "out of time", "out of mem
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class SearchResult:
     """The outcome of a search."""
 
     verdict: Verdict
@@ -116,13 +116,13 @@ class Result:
     completions: int = 0
 
 
-def search(
-    problem: Problem,
+def search_for_linearization(
+    problem: SearchProblem,
     step: Callable[[int, int], int] | None = None,
     *,
     deadline: float,
     memory_bytes_max: int,
-) -> Result:
+) -> SearchResult:
     """Search for a linearization of `problem`, until the result is known or time or memory runs out.
 
     `deadline` is a `time.monotonic` value. `step` is needed for every model but a register.
@@ -135,16 +135,16 @@ def search(
         problem.initial, values,
     )  # fmt: skip
     if not len(plan.returns):
-        return Result("linearizable", 0)
+        return SearchResult("linearizable", 0)
     steps = _TransitionTable(plan, step)
     runs = [
         _SearchState(plan, problem.initial, steps, 0),
         _SearchState(plan, problem.initial, steps, _STRETCH),
     ]
     outcome = _interleave_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
-    passed = max(run.completions_passed for run in runs)
+    passed = max(run.max_completions_linearized for run in runs)
     stuck = -1 if passed == len(plan.returns) else int(plan.position[plan.returns[passed]])
-    return Result(
+    return SearchResult(
         _VERDICTS[outcome], sum(run.configurations_visited for run in runs), stuck, passed, len(plan.returns)
     )
 
@@ -158,12 +158,12 @@ def load_kernels() -> None:
     """Load or compile the search's Numba functions now, so that doing so uses none of a time limit."""
     nothing, start = np.array([-1, -1]), np.array([0, 2])
     for problem in (
-        Problem(np.full(2, TABLE, np.int8), start, nothing, start, start + 1, initial=0, horizon=4),
-        Problem(
+        SearchProblem(np.full(2, TABLE, np.int8), start, nothing, start, start + 1, initial=0, horizon=4),
+        SearchProblem(
             np.array([WRITE, READ], np.int8), start - 1, -start + 1, start, start + 1, initial=0, horizon=4
         ),
     ):
-        search(problem, lambda state, _: state, deadline=math.inf, memory_bytes_max=1 << 24)
+        search_for_linearization(problem, lambda state, _: state, deadline=math.inf, memory_bytes_max=1 << 24)
 
 
 def _interleave_searches(
@@ -249,7 +249,7 @@ class _SearchState:
         registers[kernel.OPEN] = len(at_once)
 
     @property
-    def completions_passed(self) -> int:
+    def max_completions_linearized(self) -> int:
         """How many operations, in completion order, the search's best attempt has linearized."""
         return int(self._registers[kernel.REACHED])
 
@@ -316,3 +316,5 @@ def _grow_array(array: NDArray[Any]) -> NDArray[Any]:
 
 # Earlier names.
 load = load_kernels
+Problem = SearchProblem
+Result = SearchResult

@@ -51,7 +51,7 @@ from splitbrain.harness.kernels.cache import njit
 
 
 @njit(cache=True, nogil=True)
-def simplify(
+def simplify_register_operations(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -63,9 +63,9 @@ def simplify(
 ) -> tuple[NDArray[np.bool_], Ints, Ints, Ints, NDArray[np.bool_]]:
     """Simplify a register's operations to speed up the search, without changing the verdict.
 
-    The arguments up to `initial` are the fields of `_search.Problem`, and `values` is the number of value
-    ids. Crashed writes that were never observed are dropped, a write of a unique value is shortened to finish
-    with its first observer, and all unobserved values are merged. Return five arrays:
+    The arguments up to `initial` are the fields of `_search.SearchProblem`, and `values` is the number of
+    value ids. Crashed writes that were never observed are dropped, a write of a unique value is shortened to
+    finish with its first observer, and all unobserved values are merged. Return five arrays:
 
     - for each operation, whether it is kept;
     - for each operation, the value that it writes. All unobserved values get the id `values`;
@@ -96,9 +96,7 @@ def simplify(
     for value in range(values + 1):
         if not once[value]:
             writer[value] = -1
-    ends, after = _shorten_writes_to_first_observer(
-        kind, observed, written, start, finish, keep, writer, horizon
-    )
+    ends, after = _tighten_write_finish_times(kind, observed, written, start, finish, keep, writer, horizon)
 
     new = np.full(count, -1, np.int64)
     for i in range(count):
@@ -120,9 +118,9 @@ def _keep_observed_crashed_writes(
 ) -> None:
     """Set `keep[i]` for each crashed write or cas i whose new value another operation observes.
 
-    The arguments up to `horizon` are the fields of `_search.Problem`. `wanted` is a mask of the observed
-    values. A crashed cas that is kept observes its expected value, so that value is added to `wanted`. With
-    `all_`, every crashed write and cas is kept.
+    The arguments up to `horizon` are the fields of `_search.SearchProblem`. `wanted` is a mask of the
+    observed values. A crashed cas that is kept observes its expected value, so that value is added to
+    `wanted`. With `all_`, every crashed write and cas is kept.
     """
     latest = np.full(len(wanted), -1, np.int64)  # per value, the head of a list of its crashed writers
     older = np.full(len(kind), -1, np.int64)
@@ -155,7 +153,7 @@ def _keep_observed_crashed_writes(
 
 
 @njit(cache=True, nogil=True)
-def _shorten_writes_to_first_observer(
+def _tighten_write_finish_times(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -168,7 +166,8 @@ def _shorten_writes_to_first_observer(
     """Shorten each write of a unique value, to finish no later than the first operation that saw the value.
 
     The write must have taken effect by then. `writer[v]` is the only operation that writes the value v, or
-    -1. Only the operations in the mask `keep` count. The other arguments are the fields of `_search.Problem`.
+    -1. Only the operations in the mask `keep` count. The other arguments are the fields of
+    `_search.SearchProblem`.
 
     Return two arrays with an entry per operation: its new finish time, and how many operations with the same
     finish time must follow it.
@@ -239,8 +238,8 @@ def build_search_arrays(
 ) -> SearchArrays:
     """Simplify a search problem, and convert it to the arrays that the compiled search reads.
 
-    The arguments up to `initial` are the fields of `_search.Problem`. `values` is the number of distinct
-    register values or, for other models, of distinct operations.
+    The arguments up to `initial` are the fields of `_search.SearchProblem`. `values` is the number of
+    distinct register values or, for other models, of distinct operations.
     """
     count = len(kind)
     register = count == 0 or kind[0] < TABLE
@@ -248,7 +247,7 @@ def build_search_arrays(
     after = np.zeros(count, np.int64)
     classes, class_count = observed, values
     if register:
-        keep, written, finish, after, once = simplify(
+        keep, written, finish, after, once = simplify_register_operations(
             kind, observed, written, start, finish, horizon, initial, values
         )
         classes, class_count = _number_distinct_operations(kind, observed, written)
@@ -291,7 +290,7 @@ def build_search_arrays(
     crashed = crashed[:used].copy()
     if register:
         _fill_unique_value_table(ops, once, table)
-        _fill_last_observable_moment(ops, crashed, values)
+        _fill_last_observable_time_of_writes(ops, crashed, values)
     makers = np.argsort(crashed[:, WRITTEN], kind="mergesort")
     return SearchArrays(
         position,
@@ -326,7 +325,7 @@ def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts
 
 
 @njit(cache=True, nogil=True)
-def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> None:
+def _fill_last_observable_time_of_writes(ops: Shorts, crashed: Shorts, values: int) -> None:
     """Compute for each write in `ops` the last moment at which any operation can observe its value.
 
     The result goes into the column LAST_USE of `ops`. An operation cannot observe write A if it begins after

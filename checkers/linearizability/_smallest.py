@@ -19,7 +19,12 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.linearizability._search import FAILED_CAS, TABLE, Problem, search
+from splitbrain.checkers.linearizability._search import (
+    FAILED_CAS,
+    TABLE,
+    SearchProblem,
+    search_for_linearization,
+)
 
 SECONDS = 5.0
 _SEARCH_SECONDS = 1.0
@@ -42,7 +47,7 @@ class Counterexample:
     """Whether the part includes the start of the history. If not, it fails from every starting state."""
 
 
-def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Counterexample:
+def shrink_counterexample(problem: SearchProblem, step: Step, stuck: int) -> Counterexample:
     """Return a small subset of the problem's operations that is still not linearizable.
 
     `stuck` is the operation that the search could not linearize, and the subset is taken from around its
@@ -57,7 +62,7 @@ class _Shrinker:
     Its methods take a time range as the event indices `begin` and `end`.
     """
 
-    def __init__(self, problem: Problem, step: Step) -> None:
+    def __init__(self, problem: SearchProblem, step: Step) -> None:
         self.problem = problem
         self.step = step
         self.deadline = time.monotonic() + SECONDS
@@ -145,7 +150,7 @@ class _Shrinker:
         if len(states) > _VALUES_MAX:
             return False
         for state in states:
-            result = search(
+            result = search_for_linearization(
                 replace(part, initial=state),
                 self.step,
                 deadline=min(self.deadline, time.monotonic() + _SEARCH_SECONDS),

@@ -32,7 +32,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import Registers
+from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import INFO, History
 
@@ -65,9 +65,9 @@ class MisplacedAppend:
 class TranslatedKvKeys:
     """The keys of a `kv` history, grouped by how they can be checked."""
 
-    known: list[Registers]
-    """At most one `Registers`, with all keys on which the creator of every node is known."""
-    choices: dict[int, list[Registers]]
+    known: list[RegisterOperations]
+    """At most one `RegisterOperations`, with all keys on which the creator of every node is known."""
+    choices: dict[int, list[RegisterOperations]]
     """For each key with several possible assignments, one register per assignment."""
     texts: list[str]
     """The string for each value id."""
@@ -94,7 +94,7 @@ def translate_kv_to_registers(history: History, by_key: Iterable[tuple[int, Rows
     found = TranslatedKvKeys([], {}, [""] * len(history.keys), [], [])
     known: _Columns = []
     for key, mine in by_key:
-        ways = _list_register_translations(key, _collect_kv_operations(history, mine), found)
+        ways = _translate_key_to_register_operations(key, _collect_kv_operations(history, mine), found)
         if ways is None:
             found.left.append((key, mine))
         elif len(ways) == 1:
@@ -110,12 +110,12 @@ _Columns = list[tuple[int, int, int, int, int]]
 """Register operations as (row, kind, key, observed, written)."""
 
 
-def _build_registers(history: History, columns: _Columns, values: int) -> Registers:
+def _build_registers(history: History, columns: _Columns, values: int) -> RegisterOperations:
     operations = history.operations
     table = np.array(sorted(columns), np.int64).reshape(-1, 5)
     row = table[:, 0].copy()
     crashed = operations.outcome[row] >= INFO
-    return Registers(
+    return RegisterOperations(
         row=row,
         kind=table[:, 1].astype(np.int8),
         key=table[:, 2].astype(np.int32),
@@ -138,7 +138,7 @@ def _collect_kv_operations(history: History, rows: Rows) -> _KvOperations:
     return _KvOperations(rows, f, value, mine.invoke.tolist(), finish.tolist())
 
 
-def _list_register_translations(
+def _translate_key_to_register_operations(
     key: int, calls: _KvOperations, found: TranslatedKvKeys
 ) -> list[_Columns] | None:
     """Translate one key's gets, puts and appends to register operations. Return every possible translation.
@@ -177,7 +177,7 @@ def _list_register_translations(
             return []
         if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
             return None
-        choices.append(tree.list_writer_assignments(places, makers[piece], calls, nodes))
+        choices.append(tree.list_ways_to_match_writes_to_nodes(places, makers[piece], calls, nodes))
     if math.prod(map(len, choices)) > CHOICES_MAX:
         return None
     unread_values = {}
@@ -286,7 +286,7 @@ class _PrefixTree:
             node = self.before[node]
             yield node
 
-    def list_writer_assignments(
+    def list_ways_to_match_writes_to_nodes(
         self, places: Sequence[int], makers: Sequence[int], calls: _KvOperations, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
         """List the ways to decide which write produced each occurrence of one string in the reads.

@@ -34,7 +34,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import RegisterArrays, Registers
+from splitbrain.checkers._common.register_columns import RegisterArrays, RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.cache import njit
@@ -55,7 +55,7 @@ Shorts = NDArray[np.int32]
 Ints = NDArray[np.int64]
 
 
-def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts] | None:
+def check_versions(history: History, columns: RegisterOperations) -> tuple[Bytes, Shorts] | None:
     """Check that each register's operations agree with the version numbers that they report.
 
     Return two arrays, by key: a result code such as IN_ORDER or TWO_WRITES, and the two operations that prove
@@ -77,7 +77,9 @@ def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts]
     return found
 
 
-def has_second_violation_in_evidence(history: History, columns: Registers, evidence: Evidence) -> bool:
+def may_evidence_show_another_violation(
+    history: History, columns: RegisterOperations, evidence: Evidence
+) -> bool:
     """Return whether `evidence` may show a second violation, besides that of the operation which it blames.
 
     Evidence from `_zones` is based on values alone. So its remaining operations can still contradict the

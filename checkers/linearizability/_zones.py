@@ -43,7 +43,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import Registers
+from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.harness.kernels.cache import njit
 
@@ -96,9 +96,9 @@ def drop_uncheckable_operations(
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
     """Remove what `check_zones` cannot handle: failed compare-and-sets, and values written more than once.
 
-    The arguments are the fields of `Registers`, and are not modified. Return a mask of the affected keys,
-    which need a further check, and new `kind`, `observed` and `written` columns. In those, each removed value
-    is replaced by -1.
+    The arguments are the fields of `RegisterOperations`, and are not modified. Return a mask of the affected
+    keys, which need a further check, and new `kind`, `observed` and `written` columns. In those, each removed
+    value is replaced by -1.
     """
     writers = np.zeros(values, np.int32)
     writers[:keys] = 1  # the initial values count as written
@@ -127,7 +127,7 @@ def drop_uncheckable_operations(
     return part, kind, observed, written
 
 
-def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
+def check_zones(columns: RegisterOperations) -> tuple[Bytes, Shorts, Ints]:
     """Check in linear time that each register is linearizable. No value may be written twice.
 
     Return three arrays:
@@ -171,8 +171,8 @@ def _check_zones_compiled(
 ) -> tuple[Bytes, Shorts, Ints]:
     """Check that each register is linearizable. This is the compiled body of `check_zones`.
 
-    The arguments are the fields of `Registers`. Return each key's result code, the operations that prove each
-    key's violation, and each operation's effective finish.
+    The arguments are the fields of `RegisterOperations`. Return each key's result code, the operations that
+    prove each key's violation, and each operation's effective finish.
     """
     found = np.zeros(keys, np.int8)
     shown = np.full((keys, 4), -1, np.int32)

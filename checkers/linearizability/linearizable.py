@@ -61,7 +61,7 @@ from splitbrain.checkers._common.initial_values import (
 from splitbrain.checkers._common.register_columns import (
     FailedCas,
     NotARegister,
-    Registers,
+    RegisterOperations,
     to_register_columns,
 )
 from splitbrain.checkers._common.values import INFER_INITIAL
@@ -84,13 +84,18 @@ from splitbrain.checkers.linearizability.models import (
     MultiRegister,
     model_named,
 )
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Rows, monitor_of
+from splitbrain.checkers.linearizability.monitors import (
+    CallColumns,
+    MonitorCannotDecide,
+    Rows,
+    find_monitor_for_model,
+)
 from splitbrain.checkers.linearizability.monitors._evidence import build_evidence
 from splitbrain.harness.history import INFO, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linearizability._search import Problem, Result
+    from splitbrain.checkers.linearizability._search import SearchProblem, SearchResult
 
 # Modules with kernels are imported inside functions, because importing Numba would slow every command's
 # start.
@@ -160,7 +165,7 @@ class Linearizable:
 
     def _build_register_columns(
         self, history: History, initial: Mapping[int, Any] | None = None
-    ) -> Registers:
+    ) -> RegisterOperations:
         columns = to_register_columns(history, self.failed_cas, initial)
         return columns.with_stale_reads_allowed() if self.stale_reads else columns
 
@@ -187,7 +192,7 @@ class Linearizable:
         )
 
     def _find_valid_initial_values(
-        self, history: History, columns: Registers, left: set[int]
+        self, history: History, columns: RegisterOperations, left: set[int]
     ) -> dict[int, Any]:
         """Look, for each key in `left`, for an initial value that makes the key's violation disappear.
 
@@ -220,8 +225,8 @@ class _SearchTask:
     key: int
     rows: NDArray[Any]
     """Positions in `History.operations`."""
-    problem: Callable[[], Problem]
-    table: _ModelAdapter | None = None
+    problem: Callable[[], SearchProblem]
+    table: _IntegerEncodedModel | None = None
     initial: Any = None
     """The initial value, if the object is a register."""
 
@@ -243,12 +248,14 @@ class _LinearizabilityCheck:
         """The keys that are not linearizable."""
         return {one.key for one in self.violations}
 
-    def select_evidence_operations(self, columns: Registers, keys: Collection[int]) -> Registers:
+    def select_evidence_operations(
+        self, columns: RegisterOperations, keys: Collection[int]
+    ) -> RegisterOperations:
         """Return the operations of `columns` that appear in the evidence for the violations on `keys`."""
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
         return columns.select_operations(np.isin(self.history.operations.invoke[columns.row], events))
 
-    def check_registers(self, columns: Registers) -> Verdict:
+    def check_registers(self, columns: RegisterOperations) -> Verdict:
         """Check the register operations, and return the verdict.
 
         The linear-time zone algorithm runs first, then the check of reported versions. The general search
@@ -271,7 +278,7 @@ class _LinearizabilityCheck:
 
             def choose_zone_or_version_evidence(by_values: ViolationCandidate) -> Evidence:
                 first = by_values.evidence()
-                is_mixed = _versioned.has_second_violation_in_evidence(self.history, columns, first)
+                is_mixed = _versioned.may_evidence_show_another_violation(self.history, columns, first)
                 return build_version_evidence(by_values.key) if is_mixed else first
 
             self.violations = [
@@ -289,7 +296,9 @@ class _LinearizabilityCheck:
         keys = np.bincount(columns.key, minlength=1)
         return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
-    def _check_by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
+    def _check_by_zones(
+        self, columns: RegisterOperations, texts: Sequence[str] | None = None
+    ) -> NDArray[np.bool_]:
         """Check registers with the linear-time algorithm in `_zones`, and record their violations.
 
         Return a mask of the keys without a violation. If the registers were translated from `kv` operations,
@@ -311,8 +320,8 @@ class _LinearizabilityCheck:
         sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
-    def _check_kv_key_with_several_translations(
-        self, key: int, ways: Sequence[Registers], texts: Sequence[str]
+    def _check_kv_key_with_ambiguous_append_order(
+        self, key: int, ways: Sequence[RegisterOperations], texts: Sequence[str]
     ) -> None:
         """Check a `kv` key whose operations can be translated to register operations in several `ways`.
 
@@ -324,7 +333,7 @@ class _LinearizabilityCheck:
         if any(found[key] == _zones.NO_VIOLATION for found, _, _ in results):
             return
 
-        def build_translation_evidence() -> Evidence:
+        def build_ambiguous_append_evidence() -> Evidence:
             each = [
                 ZoneExplainer(self.history, way, key, ends, texts).build_evidence(
                     int(found[key]), shown[key].tolist()
@@ -338,7 +347,7 @@ class _LinearizabilityCheck:
                 operations=sorted({event for one in each for event in one.operations}),
             )
 
-        self._record_violation(key, 0, build_translation_evidence)
+        self._record_violation(key, 0, build_ambiguous_append_evidence)
 
     def check_non_register_model(self, model: Model) -> Verdict:
         """Check the history against a model other than a register, and return the verdict.
@@ -360,10 +369,14 @@ class _LinearizabilityCheck:
         keys, first = np.unique(operations.key[rows], return_index=True)
         by_key = list(zip(keys.tolist(), np.split(rows, first)[1:], strict=True))
         strings = type(model) is Kv and model.initial == Kv.initial
-        left = self._check_kv_strings(by_key) if strings else self._check_by_data_type_monitor(model, by_key)
+        left = (
+            self._check_kv_keys_as_registers(by_key)
+            if strings
+            else self._check_by_data_type_monitor(model, by_key)
+        )
         objects = []
         for key, part in left:
-            table = _ModelAdapter(model, history, part, self.checker.memory_limit)
+            table = _IntegerEncodedModel(model, history, part, self.checker.memory_limit)
             objects.append(_SearchTask(key, part, partial(table.build_problem, read_only[part]), table))
         self._search_remaining_keys(objects)
         return self._build_verdict(len(rows), len(keys))
@@ -375,14 +388,14 @@ class _LinearizabilityCheck:
 
         Return the keys that remain undecided, each with the rows of its operations.
         """
-        monitor = monitor_of(model)
+        monitor = find_monitor_for_model(model)
         if monitor is None:
             return list(by_key)
         left = []
         for key, rows in by_key:
             try:
-                violation = monitor(Calls.from_history(self.history, model, rows))
-            except Ambiguous as ambiguous:
+                violation = monitor(CallColumns.from_history(self.history, model, rows))
+            except MonitorCannotDecide as ambiguous:
                 parts = [rows] if ambiguous.parts is None else ambiguous.parts
                 left += [(key, part) for part in parts]
                 continue
@@ -394,7 +407,7 @@ class _LinearizabilityCheck:
                 )
         return left
 
-    def _check_kv_strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
+    def _check_kv_keys_as_registers(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
         """Check the keys of a `kv` history by translating them to registers, where possible.
 
         Return the keys that remain undecided, each with the rows of its operations.
@@ -408,7 +421,7 @@ class _LinearizabilityCheck:
         for known in found.known:
             self._check_by_zones(known, found.texts)
         for key, ways in found.choices.items():
-            self._check_kv_key_with_several_translations(key, ways, found.texts)
+            self._check_kv_key_with_ambiguous_append_order(key, ways, found.texts)
         return found.left
 
     def _search_remaining_keys(self, objects: Sequence[_SearchTask]) -> None:
@@ -426,16 +439,18 @@ class _LinearizabilityCheck:
         end = time.monotonic() + self.checker.time_limit
         objects = sorted(objects, key=lambda one: len(one.rows))
 
-        def run_search_task(place: int) -> tuple[Problem, Result]:
+        def run_search_task(place: int) -> tuple[SearchProblem, SearchResult]:
             one = objects[place]
             now = time.monotonic()
             deadline = now + min(1.0, workers / (len(objects) - place)) * (end - now)
             problem = one.problem()
             step = None if one.table is None else one.table.compute_next_state
             try:
-                result = _search.search(problem, step, deadline=deadline, memory_bytes_max=memory_bytes_max)
+                result = _search.search_for_linearization(
+                    problem, step, deadline=deadline, memory_bytes_max=memory_bytes_max
+                )
             except _StateLimitExceeded:
-                result = _search.Result("out of memory", 0)
+                result = _search.SearchResult("out of memory", 0)
             return problem, result
 
         if workers == 1:
@@ -446,7 +461,7 @@ class _LinearizabilityCheck:
         for one, (problem, result) in zip(objects, results, strict=True):
             self._record_search_result(one, problem, result)
 
-    def _record_search_result(self, one: _SearchTask, problem: Problem, result: Result) -> None:
+    def _record_search_result(self, one: _SearchTask, problem: SearchProblem, result: SearchResult) -> None:
         self.searched += 1
         self.configurations += result.configurations
         if result.verdict == "not linearizable":
@@ -465,7 +480,7 @@ class _LinearizabilityCheck:
         elif result.verdict != "linearizable":
             why = f"{result.verdict} after {result.configurations} configurations"
             if result.stuck >= 0:
-                text = describe.describe(self.history, int(one.rows[result.stuck]))
+                text = describe.describe_operation(self.history, int(one.rows[result.stuck]))
                 why += f", at completion {result.passed + 1} of {result.completions}: {text}"
             self.undecided[str(self.history.keys[one.key])] = why
 
@@ -525,7 +540,7 @@ class _LinearizabilityCheck:
         )
 
 
-def _build_search_tasks(columns: Registers, keys: NDArray[np.int64]) -> list[_SearchTask]:
+def _build_search_tasks(columns: RegisterOperations, keys: NDArray[np.int64]) -> list[_SearchTask]:
     """Group the register operations on `keys` into one search task per key."""
     if not len(keys):
         return []
@@ -539,14 +554,14 @@ def _build_search_tasks(columns: Registers, keys: NDArray[np.int64]) -> list[_Se
     return objects
 
 
-def build_register_problem(columns: Registers, which: NDArray[Any], key: int) -> Problem:
+def build_register_problem(columns: RegisterOperations, which: NDArray[Any], key: int) -> SearchProblem:
     """Return the input of the linearizability search for the register `key`.
 
     `which` has the positions of that register's operations in `columns`.
     """
-    from splitbrain.checkers.linearizability._search import Problem
+    from splitbrain.checkers.linearizability._search import SearchProblem
 
-    return Problem(
+    return SearchProblem(
         kind=columns.kind[which],
         observed=columns.observed[which],
         written=columns.written[which],
@@ -561,7 +576,7 @@ class _StateLimitExceeded(Exception):
     """A model's states have exceeded the search's memory limit."""
 
 
-class _ModelAdapter:
+class _IntegerEncodedModel:
     """An adapter that presents a Python `Model` to the compiled search, which handles only integers.
 
     It gives each state and each distinct operation a number, and computes transitions between them.
@@ -591,13 +606,13 @@ class _ModelAdapter:
                 self.classes.append(Call(fs[i], argument, result, process))
             self.class_of[i] = class_ids[token]
 
-    def build_problem(self, read_only: NDArray[np.bool_]) -> Problem:
-        from splitbrain.checkers.linearizability._search import TABLE, TABLE_READ_ONLY, Problem
+    def build_problem(self, read_only: NDArray[np.bool_]) -> SearchProblem:
+        from splitbrain.checkers.linearizability._search import TABLE, TABLE_READ_ONLY, SearchProblem
 
         finish = np.where(self.operations.outcome >= INFO, self.horizon, self.operations.complete)
         kind = np.where(read_only, TABLE_READ_ONLY, TABLE).astype(np.int8)
         unused = np.full(len(kind), -1, np.int64)
-        return Problem(kind, self.class_of, unused, self.operations.invoke, finish, 0, self.horizon)
+        return SearchProblem(kind, self.class_of, unused, self.operations.invoke, finish, 0, self.horizon)
 
     def compute_next_state(self, state: int, class_: int) -> int:
         call = self.classes[class_]
@@ -622,7 +637,9 @@ class _ModelAdapter:
         return self.state_ids[after]
 
 
-def _build_search_evidence(history: History, one: _SearchTask, problem: Problem, stuck_at: int) -> Evidence:
+def _build_search_evidence(
+    history: History, one: _SearchTask, problem: SearchProblem, stuck_at: int
+) -> Evidence:
     """Build the evidence for a key that the search found not linearizable, from a small counterexample.
 
     `one` is the key's search task, and `stuck_at` is the operation of `problem` that could not be linearized.
@@ -644,7 +661,7 @@ def _build_search_evidence(history: History, one: _SearchTask, problem: Problem,
     where = "" if name is None else f" on key {name}"
     shown = involved[-OPERATIONS_MAX:]
     since = "" if part.from_start else ", whatever the value was before"
-    why = f"{describe.describe(history, stuck)} fits in no order{before}{since}."
+    why = f"{describe.describe_operation(history, stuck)} fits in no order{before}{since}."
     if one.table is None:
         drawn = build_register_diagram(history, shown, stuck, from_start=part.from_start, initial=one.initial)
     else:
@@ -658,8 +675,8 @@ def _build_search_evidence(history: History, one: _SearchTask, problem: Problem,
         key=name,
         details={
             "kind": "no order",
-            "stuck": describe.describe(history, stuck),
-            "operations": [describe.describe(history, row) for row in shown],
+            "stuck": describe.describe_operation(history, stuck),
+            "operations": [describe.describe_operation(history, row) for row in shown],
             "operations not shown": len(involved) - len(shown),
             **(drawn if len(shown) == len(involved) else {}),
         },

@@ -11,7 +11,7 @@ Rules
 3. It keeps only the state that can still matter. If it can no longer check a key, or any key, it sets
    `gave_up` and reports nothing more about it. The offline checker always runs afterwards.
 
-`RegisterFollower` checks registers, and `checkers.online_set.SetFollower` checks grow-only sets.
+`OnlineRegisterChecker` checks registers, and `checkers.online_set.OnlineSetChecker` checks grow-only sets.
 
 Registers
 ---------
@@ -65,7 +65,7 @@ _FORGET_AFTER = 1024
 """The minimum number of writes between two passes that discard old versions."""
 
 
-class Follower(Protocol):
+class OnlineChecker(Protocol):
     """The protocol of an online checker, which receives the events of a run as they happen."""
 
     @property
@@ -206,8 +206,8 @@ class _RegisterState:
             del self.stairs[:below], self.firsts[:below]
 
 
-class RegisterFollower:
-    """An online linearizability checker for registers with read, write and cas. Implements `Follower`."""
+class OnlineRegisterChecker:
+    """An `OnlineChecker` of the linearizability of registers with read, write and cas."""
 
     name = "linearizable"
 
@@ -274,7 +274,7 @@ class RegisterFollower:
             return
         if value in key.versions or value == made_from:
             self._give_up_on_key(
-                op, f"{describe.value_text(op.value)} is written again while it can still be read"
+                op, f"{describe.format_value_shortened(op.value)} is written again while it can still be read"
             )
             return
         version = _Version(value, op.index, made_from)
@@ -371,14 +371,18 @@ class RegisterFollower:
 
 
 def _format_value(version: _Version) -> str:
-    return "the initial value" if version.value is None else describe.value_text(from_hashable(version.value))
+    return (
+        "the initial value"
+        if version.value is None
+        else describe.format_value_shortened(from_hashable(version.value))
+    )
 
 
 def _build_unwritten_value_violation(op: Op, value: Any) -> Violation:
     return _build_violation(
         op,
         "read from nowhere",
-        f"no client had written {describe.value_text(from_hashable(value))}, "
+        f"no client had written {describe.format_value_shortened(from_hashable(value))}, "
         "or it was overwritten long before",
     )
 
@@ -388,3 +392,8 @@ def _build_violation(op: Op, kind: str, why: str) -> Violation:
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
     text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
     return Violation(event=op.index, kind=kind, summary=text, key=op.key)
+
+
+# Earlier names.
+Follower = OnlineChecker
+RegisterFollower = OnlineRegisterChecker

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
-from splitbrain.checkers.membership._membership import Membership
+from splitbrain.checkers.membership._membership import MembershipHistory
 from splitbrain.harness.history import History, Op
 
 
 @dataclass(slots=True)
-class Instance:
+class ServiceInstance:
     """One instance of a service, and the times at which it was registered and deregistered."""
 
     name: Any
@@ -30,7 +30,7 @@ class Instance:
     left_ns: float = inf
     """The time from which the instance is certainly deregistered."""
 
-    def may_have_lost_its_node(self, membership: Membership, end_ns: int) -> bool:
+    def may_node_have_been_replaced(self, membership: MembershipHistory, end_ns: int) -> bool:
         """Return whether a fault may have replaced the node on which this service instance is registered.
 
         The result is True if a fault with unknown effects was active at any time from the instance's
@@ -44,15 +44,17 @@ class Instance:
         )
 
 
-def find_registered_instances(history: History) -> dict[Any, Instance]:
+def find_registered_instances(history: History) -> dict[Any, ServiceInstance]:
     """Return the instances that the history registers, by name."""
-    found: dict[Any, Instance] = {}
+    found: dict[Any, ServiceInstance] = {}
     for invoke, completion in history.pairs():
         outcome = None if completion is None else completion.type
         if invoke.f not in ("register", "deregister") or outcome == "fail":
             continue
         if invoke.f == "register":
-            one = found[invoke.value] = Instance(invoke.value, invoke.key, get_target_node(invoke), invoke)
+            one = found[invoke.value] = ServiceInstance(
+                invoke.value, invoke.key, get_target_node(invoke), invoke
+            )
             if completion is not None and outcome == "ok":
                 one.runs_ns = completion.time
         elif invoke.value in found:

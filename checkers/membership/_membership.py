@@ -21,7 +21,7 @@ SEEN_ALIVE = frozenset({"alive", "suspect"})
 """The statuses that count as alive. A suspect member has not been declared failed yet."""
 
 
-class Sample(NamedTuple):
+class MembershipView(NamedTuple):
     """One agent's view of the membership, taken at some time between `begin_ns` and `end_ns`."""
 
     observer: str
@@ -37,7 +37,7 @@ class Sample(NamedTuple):
         return self.view.get(target, "missing")
 
 
-class ConditionInterval(NamedTuple):
+class StablePeriod(NamedTuple):
     """A period during which some state of the cluster certainly held, such as "n1 cannot reach n2".
 
     It begins when the operation that caused the state completes, and ends when the operation that changes it
@@ -49,12 +49,12 @@ class ConditionInterval(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Membership:
+class MembershipHistory:
     """The membership views in a history, and the true state of the cluster over time."""
 
     nodes: tuple[str, ...]
     """The names of all agents."""
-    samples: list[Sample]
+    samples: list[MembershipView]
     """The views, in invocation order."""
     injected: list[Condition]
     """The liveness and connectivity over time that the nemesis caused."""
@@ -64,9 +64,9 @@ class Membership:
     end_ns: int
 
     @staticmethod
-    def from_history(history: History, nodes: Sequence[str] = ()) -> Membership:
+    def from_history(history: History, nodes: Sequence[str] = ()) -> MembershipHistory:
         """Extract the membership from a history. `nodes` defaults to all nodes whose view was sampled."""
-        found = sorted(_read_membership_samples(history), key=lambda sample: sample.begin_ns)
+        found = sorted(_read_membership_views(history), key=lambda sample: sample.begin_ns)
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
         departures = list(_find_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
@@ -74,25 +74,25 @@ class Membership:
         known = injected
         for departure in departures:
             known = list(_apply_graceful_leave(known, departure))
-        return Membership(names, found, injected, known, departures, end_ns)
+        return MembershipHistory(names, found, injected, known, departures, end_ns)
 
     @cached_property
-    def _samples_by_observer(self) -> dict[str, tuple[list[int], list[Sample]]]:
-        grouped: dict[str, list[Sample]] = {}
+    def _views_by_observer(self) -> dict[str, tuple[list[int], list[MembershipView]]]:
+        grouped: dict[str, list[MembershipView]] = {}
         for sample in self.samples:
             grouped.setdefault(sample.observer, []).append(sample)
         return {name: ([one.begin_ns for one in mine], mine) for name, mine in grouped.items()}
 
-    def find_views(self, observer: str, begin_ns: int, end_ns: int) -> Iterator[Sample]:
+    def find_views(self, observer: str, begin_ns: int, end_ns: int) -> Iterator[MembershipView]:
         """Yield the observer's views that were taken entirely within the interval."""
-        begins, mine = self._samples_by_observer.get(observer, ([], []))
+        begins, mine = self._views_by_observer.get(observer, ([], []))
         for at in range(bisect_left(begins, begin_ns), len(mine)):
             if mine[at].begin_ns > end_ns:
                 return
             if mine[at].end_ns <= end_ns:
                 yield mine[at]
 
-    def find_healthy_intervals(self) -> Iterator[tuple[ConditionInterval, frozenset[str]]]:
+    def find_healthy_intervals(self) -> Iterator[tuple[StablePeriod, frozenset[str]]]:
         """Yield (interval, agents) for each group of running agents that could all reach each other.
 
         The interval lasts as long as the group stays the same. A change elsewhere in the cluster does not end
@@ -105,9 +105,9 @@ class Membership:
             after = self._find_fully_connected_groups(following) if following is not None else []
             for component in list(open_since):
                 if component not in after:
-                    yield ConditionInterval(open_since.pop(component), condition.end_ns), component
+                    yield StablePeriod(open_since.pop(component), condition.end_ns), component
 
-    def find_unreachable_intervals(self, observer: str) -> Iterator[tuple[ConditionInterval, str]]:
+    def find_unreachable_intervals(self, observer: str) -> Iterator[tuple[StablePeriod, str]]:
         """Yield (interval, agent) for each period in which `observer` was running but could not reach that
         agent."""
         open_since: dict[str, int] = {}
@@ -117,7 +117,7 @@ class Membership:
             after = self._find_unreachable_nodes(following, observer) if following is not None else []
             for target in list(open_since):
                 if target not in after:
-                    yield ConditionInterval(open_since.pop(target), condition.end_ns), target
+                    yield StablePeriod(open_since.pop(target), condition.end_ns), target
 
     def has_run_throughout(self, node: str, begin_ns: int, end_ns: int) -> bool:
         """Return whether the node certainly did not restart or leave during the interval."""
@@ -134,7 +134,9 @@ class Membership:
                     return False
         return True
 
-    def has_no_restart_between(self, nodes: Iterable[str], first: Sample, last: Sample) -> bool:
+    def has_no_restart_between(
+        self, nodes: Iterable[str], first: MembershipView, last: MembershipView
+    ) -> bool:
         """Return whether none of the nodes can have restarted or left between the two views."""
         return all(self.has_run_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
 
@@ -180,7 +182,7 @@ class Membership:
         return []  # the observer is not running
 
 
-def _read_membership_samples(history: History) -> Iterator[Sample]:
+def _read_membership_views(history: History) -> Iterator[MembershipView]:
     for invoke, completion in history.pairs():
         if invoke.f != "members" or completion is None or completion.type != "ok":
             continue
@@ -197,7 +199,7 @@ def _read_membership_samples(history: History) -> Iterator[Sample]:
             else:
                 view[name] = held
         events = [invoke.index, completion.index]
-        yield Sample(observer, invoke.time, completion.time, view, incarnations, events)
+        yield MembershipView(observer, invoke.time, completion.time, view, incarnations, events)
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,8 +35,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, find_registered_instances, get_target_node
-from splitbrain.checkers.membership._membership import ConditionInterval, Membership
+from splitbrain.checkers.membership._instances import (
+    ServiceInstance,
+    find_registered_instances,
+    get_target_node,
+)
+from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -66,11 +70,11 @@ class Discovery:
         nodes = tuple(self.nodes) or tuple(
             sorted({one.node for one in ran.values()} | {look.node for look in looks})
         )
-        check = _DiscoveryCheck(self.bound, Membership.from_history(history, nodes), ran, looks)
+        check = _DiscoveryCheck(self.bound, MembershipHistory.from_history(history, nodes), ran, looks)
         check.check_unregistered_instances()
         for stretch, component in check.membership.find_healthy_intervals():
             if component.issuperset(self.servers):
-                check.check_stable_period(stretch, component)
+                check.check_lookups_in_stable_period(stretch, component)
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")
@@ -125,8 +129,8 @@ class _DiscoveryCheck:
     returning dead instances."""
 
     bound: float
-    membership: Membership
-    instances: dict[Any, Instance]
+    membership: MembershipHistory
+    instances: dict[Any, ServiceInstance]
     looks: list[_Lookup]
     judged: int = 0
     vanished: list[float] = field(default_factory=list)
@@ -140,7 +144,7 @@ class _DiscoveryCheck:
                     "unexpected", name, f"found {_format_name(name)}, which no client had registered", look
                 )
 
-    def check_stable_period(self, stretch: ConditionInterval, component: frozenset[str]) -> None:
+    def check_lookups_in_stable_period(self, stretch: StablePeriod, component: frozenset[str]) -> None:
         """Check the service lookups made while a group of nodes stayed connected.
 
         `component` is the group, and `stretch` is the period. Only lookups at the group's nodes count. Those
@@ -166,7 +170,7 @@ class _DiscoveryCheck:
                 since_ns = look.begin.time - bound_ns
                 if since_ns < stretch.begin_ns:
                     continue
-                if one.may_have_lost_its_node(self.membership, look.end.time):
+                if one.may_node_have_been_replaced(self.membership, look.end.time):
                     continue
                 if there and one.runs_ns <= since_ns and look.end.time <= one.leaves_ns:
                     self.judged += 1
@@ -195,4 +199,4 @@ class _DiscoveryCheck:
 
 
 def _format_name(name: Any) -> str:
-    return describe.value_text(name)
+    return describe.format_value_shortened(name)

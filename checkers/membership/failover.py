@@ -37,8 +37,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, find_registered_instances, get_target_node
-from splitbrain.checkers.membership._membership import ConditionInterval, Membership
+from splitbrain.checkers.membership._instances import (
+    ServiceInstance,
+    find_registered_instances,
+    get_target_node,
+)
+from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -78,7 +82,7 @@ class Failover:
     def check(self, history: History) -> Verdict:
         nodes = [node for one in self.datacenters.values() for node in one.nodes]
         check = _FailoverCheck(
-            self, Membership.from_history(history, nodes), find_registered_instances(history)
+            self, MembershipHistory.from_history(history, nodes), find_registered_instances(history)
         )
         answers = [
             (invoke, completion)
@@ -126,8 +130,8 @@ class Failover:
 @dataclass(slots=True)
 class _FailoverCheck:
     checker: Failover
-    membership: Membership
-    instances: dict[Any, Instance]
+    membership: MembershipHistory
+    instances: dict[Any, ServiceInstance]
     at_home: int = 0
     elsewhere: int = 0
     after_a_loss: int = 0
@@ -144,7 +148,7 @@ class _FailoverCheck:
                 )
 
     def measure_outages(
-        self, answers: Sequence[tuple[Op, Op]], stretch: ConditionInterval, component: frozenset[str]
+        self, answers: Sequence[tuple[Op, Op]], stretch: StablePeriod, component: frozenset[str]
     ) -> None:
         """Update `self.without`, the longest time for which a datacenter's clients found no instance.
 
@@ -178,7 +182,7 @@ class _FailoverCheck:
         return True
 
     def check_response(
-        self, asked: Op, answered: Op, stretch: ConditionInterval, component: frozenset[str]
+        self, asked: Op, answered: Op, stretch: StablePeriod, component: frozenset[str]
     ) -> None:
         """Check that a query returned running instances, from the client's own datacenter if that has any.
 
@@ -188,10 +192,10 @@ class _FailoverCheck:
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]
 
-        def is_running(one: Instance) -> bool | None:
+        def is_running(one: ServiceInstance) -> bool | None:
             """Return whether the instance is running and reachable, or None if that is unknown or changed
             recently."""
-            if one.may_have_lost_its_node(self.membership, answered.time):
+            if one.may_node_have_been_replaced(self.membership, answered.time):
                 return None
             if one.node not in component or one.left_ns <= since_ns:
                 return False
@@ -240,7 +244,7 @@ class _FailoverCheck:
                 )
 
     def _record_violation(
-        self, kind: str, description: str, asked: Op, answered: Op, *others: Instance
+        self, kind: str, description: str, asked: Op, answered: Op, *others: ServiceInstance
     ) -> None:
         if any(one.details["kind"] == kind for one in self.evidence):
             return  # one example of each kind is enough
@@ -252,7 +256,9 @@ class _FailoverCheck:
         )
 
 
-def _is_any_running(runs: Callable[[Instance], bool | None], those: Sequence[Instance]) -> bool | None:
+def _is_any_running(
+    runs: Callable[[ServiceInstance], bool | None], those: Sequence[ServiceInstance]
+) -> bool | None:
     """Return whether any of the instances is running, or None if that is unknown."""
     found = [runs(one) for one in those]
     return True if True in found else None if None in found else False

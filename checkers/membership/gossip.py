@@ -42,10 +42,10 @@ from typing import Any
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.membership._membership import (
     SEEN_ALIVE,
-    ConditionInterval,
     GracefulLeave,
-    Membership,
-    Sample,
+    MembershipHistory,
+    MembershipView,
+    StablePeriod,
 )
 from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, find_last_heal_time_ns
 from splitbrain.harness.history import History
@@ -78,7 +78,7 @@ class Gossip:
         return "gossip"
 
     def check(self, history: History) -> Verdict:
-        membership = Membership.from_history(history, self.nodes)
+        membership = MembershipHistory.from_history(history, self.nodes)
         bounds = f"bounds: detect {self.detect:g} s, converge {self.converge:g} s"
         if self.remember:
             bounds += f", remember {self.remember:g} s"
@@ -91,7 +91,7 @@ class Gossip:
         found = _GossipFindings()
         for stretch, component in membership.find_healthy_intervals():
             self._check_live_members_seen_alive(membership, stretch, component, found)
-            self._check_agreement_on_departures(membership, stretch, component, found)
+            self._check_agreement_on_left_or_failed(membership, stretch, component, found)
         for observer in membership.nodes:
             for stretch, target in membership.find_unreachable_intervals(observer):
                 self._check_failure_detected(membership, stretch, observer, target, found)
@@ -106,8 +106,8 @@ class Gossip:
 
     def _check_live_members_seen_alive(
         self,
-        membership: Membership,
-        stretch: ConditionInterval,
+        membership: MembershipHistory,
+        stretch: StablePeriod,
         component: frozenset[str],
         found: _GossipFindings,
     ) -> None:
@@ -139,8 +139,8 @@ class Gossip:
 
     def _check_failure_detected(
         self,
-        membership: Membership,
-        stretch: ConditionInterval,
+        membership: MembershipHistory,
+        stretch: StablePeriod,
         observer: str,
         target: str,
         found: _GossipFindings,
@@ -150,7 +150,7 @@ class Gossip:
         Once `target` has been unreachable for `detect` seconds, `observer` must no longer list it as alive.
         """
         due = stretch.begin_ns + _to_nanoseconds(self.detect)
-        detected: Sample | None = None
+        detected: MembershipView | None = None
         for sample in membership.find_views(observer, *stretch):
             status = sample.get_status(target)
             if status not in SEEN_ALIVE and detected is None:
@@ -179,10 +179,10 @@ class Gossip:
                 )
             return
 
-    def _check_agreement_on_departures(
+    def _check_agreement_on_left_or_failed(
         self,
-        membership: Membership,
-        stretch: ConditionInterval,
+        membership: MembershipHistory,
+        stretch: StablePeriod,
         component: frozenset[str],
         found: _GossipFindings,
     ) -> None:
@@ -191,7 +191,7 @@ class Gossip:
         # An earlier view may be outdated, for example if it dates from the other side of a partition.
         settled_ns = stretch.begin_ns + _to_nanoseconds(self.converge)
         outside = sorted(set(membership.nodes) - component)
-        left: dict[str, Sample] = {}
+        left: dict[str, MembershipView] = {}
         views = (view for observer in sorted(component) for view in membership.find_views(observer, *stretch))
         for sample in sorted(views, key=lambda view: view.begin_ns):
             for name in outside:
@@ -216,7 +216,7 @@ class Gossip:
                     )
 
     def _check_graceful_leave(
-        self, membership: Membership, departure: GracefulLeave, found: _GossipFindings
+        self, membership: MembershipHistory, departure: GracefulLeave, found: _GossipFindings
     ) -> None:
         """Check that the agents which were connected to a departing member do not see it as failed."""
         if departure.left_ns is None:
@@ -239,14 +239,16 @@ class Gossip:
                     )
                     break
 
-    def _check_incarnations(self, membership: Membership, observer: str, found: _GossipFindings) -> None:
+    def _check_incarnations(
+        self, membership: MembershipHistory, observer: str, found: _GossipFindings
+    ) -> None:
         """Check the incarnation numbers in the successive member lists of `observer`.
 
         A member's number must never decrease. A dead member may become alive again only with a greater
         number.
         """
-        last: dict[str, Sample] = {}
-        alive: dict[str, Sample] = {}
+        last: dict[str, MembershipView] = {}
+        alive: dict[str, MembershipView] = {}
         for sample in membership.find_views(observer, 0, membership.end_ns):
             for target, incarnation in sample.incarnations.items():
                 found.incarnations += 1
@@ -287,7 +289,7 @@ class Gossip:
     def _build_verdict(
         self,
         history: History,
-        membership: Membership,
+        membership: MembershipHistory,
         found: _GossipFindings,
         converged: float | None,
         doubts: list[str],
@@ -334,7 +336,9 @@ class Gossip:
         )
 
 
-def _measure_convergence_seconds(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
+def _measure_convergence_seconds(
+    membership: MembershipHistory, heal: int | None
+) -> tuple[float | None, list[str]]:
     """Return how many seconds after the last heal every agent saw all members as alive, and kept doing so.
 
     Also return a list of reasons why that time cannot be determined. If there are any, the seconds are None.
@@ -390,7 +394,7 @@ def _to_nanoseconds(seconds: float) -> int:
     return int(seconds * 1e9)
 
 
-def _format_sample_time(sample: Sample) -> str:
+def _format_sample_time(sample: MembershipView) -> str:
     return _format_seconds(sample.begin_ns)
 
 

@@ -32,7 +32,7 @@ import numpy as np
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
-from splitbrain.checkers.versions.servers import Incarnations
+from splitbrain.checkers.versions.servers import ServerIncarnations
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -66,9 +66,11 @@ class Indexes:
             text = "There is nothing to judge: the system told no two indexes."
             valid: Validity = "valid" if not (self.required or len(rows)) else "unknown"
             return Verdict(checker=self.name, valid=valid, summary=text)
-        answers = _IndexedLookups(history, rows.tolist())
+        answers = _LookupIndexCheck(history, rows.tolist())
         evidence = [
-            *answers.check_indexes_never_decrease(None if self.fresh else Incarnations(history, self.nodes)),
+            *answers.check_indexes_never_decrease(
+                None if self.fresh else ServerIncarnations(history, self.nodes)
+            ),
             *answers.check_one_result_per_index(),
         ]
         indexes = len(answers.of_index)
@@ -83,7 +85,7 @@ class Indexes:
         )
 
 
-class _IndexedLookups:
+class _LookupIndexCheck:
     """The service lookups whose response had an index (a version number), with checks of those indexes.
 
     A lookup is identified by its row in `History.operations`.
@@ -99,7 +101,7 @@ class _IndexedLookups:
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 
-    def check_indexes_never_decrease(self, lives: Incarnations | None) -> Iterator[Evidence]:
+    def check_indexes_never_decrease(self, lives: ServerIncarnations | None) -> Iterator[Evidence]:
         operations = self.history.operations
         sequences: dict[Any, list[int]] = {}
         for row in self.rows:
@@ -125,7 +127,7 @@ class _IndexedLookups:
     def _build_evidence(self, kind: str, what: str, *rows: int) -> Evidence:
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         text = ", and then ".join(
-            f"{describe.describe(self.history, row)} at index {self.index[row]}" for row in rows
+            f"{describe.describe_operation(self.history, row)} at index {self.index[row]}" for row in rows
         )
         return Evidence(
             kind=describe.slugify(kind),

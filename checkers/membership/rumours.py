@@ -35,7 +35,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
-from splitbrain.checkers.membership._membership import ConditionInterval, Membership
+from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -59,7 +59,7 @@ class UserEvents:
         return "rumours"
 
     def check(self, history: History) -> Verdict:
-        fired, looks = _read_fired_events(history), _read_delivery_samples(history)
+        fired, looks = _read_fired_events(history), _read_delivered_events_reports(history)
         bound = f"bound: {self.spread:g} s" + (f" ({self.formula})" if self.formula else "")
         if not fired or not looks:
             missing = "no event was fired" if not fired else "no agent was asked what it had delivered"
@@ -69,8 +69,8 @@ class UserEvents:
         nodes = tuple(self.nodes) or tuple(
             sorted({look.node for look in looks} | {one.node for one in fired})
         )
-        check = _UserEventCheck(self, Membership.from_history(history, nodes), fired, looks)
-        check.check_deliveries()
+        check = _UserEventCheck(self, MembershipHistory.from_history(history, nodes), fired, looks)
+        check.check_for_phantom_duplicate_or_forgotten_events()
         check.check_delivery_deadlines()
         validities: list[Validity] = ["valid"]
         if check.evidence:
@@ -118,7 +118,7 @@ class _FiredEvent:
 
 
 @dataclass(frozen=True, slots=True)
-class _DeliverySample:
+class _DeliveredEventsReport:
     """The user events that one agent reported as delivered, when a client asked it."""
 
     node: str
@@ -138,14 +138,16 @@ def _read_fired_events(history: History) -> list[_FiredEvent]:
     return found
 
 
-def _read_delivery_samples(history: History) -> list[_DeliverySample]:
+def _read_delivered_events_reports(history: History) -> list[_DeliveredEventsReport]:
     found = []
     for invoke, completion in history.pairs():
         if invoke.f == "events" and completion is not None and completion.type == "ok":
             if not isinstance(completion.value, list):
                 raise ValueError(f"event {completion.index}: what was delivered must be a list of names")
             found.append(
-                _DeliverySample(_get_node_or_raise(invoke), invoke, completion, Counter(completion.value))
+                _DeliveredEventsReport(
+                    _get_node_or_raise(invoke), invoke, completion, Counter(completion.value)
+                )
             )
     return found
 
@@ -162,17 +164,17 @@ class _UserEventCheck:
     delivered."""
 
     checker: UserEvents
-    membership: Membership
+    membership: MembershipHistory
     fired: list[_FiredEvent]
-    looks: list[_DeliverySample]
+    looks: list[_DeliveredEventsReport]
     evidence: list[Evidence] = field(default_factory=list)
     seconds: list[float] = field(default_factory=list)
     unseen: int = 0
 
-    def check_deliveries(self) -> None:
+    def check_for_phantom_duplicate_or_forgotten_events(self) -> None:
         """Check that agents deliver only fired events, deliver none twice, and forget none."""
         begun = {one.name: one for one in self.fired}
-        last: dict[str, _DeliverySample] = {}
+        last: dict[str, _DeliveredEventsReport] = {}
         reported: set[tuple[str, Any]] = set()
         for look in self.looks:
             for name, count in look.names.items():
@@ -206,7 +208,7 @@ class _UserEventCheck:
         """Check that every agent which was fully connected to an event's sender delivered the event in
         time."""
         stretches = list(self.membership.find_healthy_intervals())
-        by_node: dict[str, list[_DeliverySample]] = {}
+        by_node: dict[str, list[_DeliveredEventsReport]] = {}
         for look in self.looks:
             by_node.setdefault(look.node, []).append(look)
         for one in self.fired:
@@ -216,10 +218,12 @@ class _UserEventCheck:
                 joined_ns = stretch.begin_ns + (self.checker.join * 1e9 if stretch.begin_ns else 0)
                 if one.node in component and joined_ns <= one.begin.time <= stretch.end_ns:
                     for node in sorted(component):
-                        self._check_delivery(one, one.end, node, stretch, by_node.get(node, []))
+                        self._check_event_delivered_in_time(
+                            one, one.end, node, stretch, by_node.get(node, [])
+                        )
 
-    def _check_delivery(
-        self, one: _FiredEvent, end: Op, node: str, stretch: ConditionInterval, looks: list[_DeliverySample]
+    def _check_event_delivered_in_time(
+        self, one: _FiredEvent, end: Op, node: str, stretch: StablePeriod, looks: list[_DeliveredEventsReport]
     ) -> None:
         due = end.time + int(self.checker.spread * 1e9)
         inside = [look for look in looks if look.end.time <= stretch.end_ns]
@@ -241,7 +245,7 @@ class _UserEventCheck:
         )
         self._record_violation(kind, text, missed, one.begin, end)
 
-    def _record_violation(self, kind: str, problem: str, look: _DeliverySample, *others: Op) -> None:
+    def _record_violation(self, kind: str, problem: str, look: _DeliveredEventsReport, *others: Op) -> None:
         events = sorted({op.index for op in (look.begin, look.end, *others)})
         details: dict[str, Any] = {"kind": kind, "node": look.node}
         summary = f"At {_format_time(look.end)} {look.node} {problem}."
@@ -251,7 +255,7 @@ class _UserEventCheck:
 
 
 def _format_name(name: Any) -> str:
-    return describe.value_text(name)
+    return describe.format_value_shortened(name)
 
 
 def _format_time(op: Op) -> str:

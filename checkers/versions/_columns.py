@@ -10,10 +10,10 @@ from numpy.typing import NDArray
 Column = NDArray[np.int64]
 
 
-class VersionFacts(NamedTuple):
+class OperationVersionColumns(NamedTuple):
     """What is known about the version that each operation read and the version that it wrote.
 
-    Each array has one entry per operation, in the same order as the arrays of `Registers`.
+    Each array has one entry per operation, in the same order as the arrays of `RegisterOperations`.
     """
 
     session: Column
@@ -31,12 +31,12 @@ class VersionFacts(NamedTuple):
     written_since: Column
     written_number: Column
     over: Column
-    """`Versions.over` of the observed version. `next_number` also refers to the observed version."""
+    """`VersionHistory.over` of the observed version. `next_number` also refers to the observed version."""
     next_number: Column
 
 
 class VersionOrder(NamedTuple):
-    """The arrays of `Versions` that determine the order of versions, as a tuple for Numba functions."""
+    """The arrays of `VersionHistory` that determine the order of versions, as a tuple for Numba functions."""
 
     repeated: NDArray[np.bool_]
     key: NDArray[np.int64]

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.versions._versions import Versions
+from splitbrain.checkers.versions._versions import VersionHistory
 from splitbrain.harness.history import History
 
 
@@ -19,7 +19,7 @@ class VersionDescriber:
     really did.
     """
 
-    def __init__(self, known: Versions, history: History | None = None) -> None:
+    def __init__(self, known: VersionHistory, history: History | None = None) -> None:
         self.known = known
         self.history = history or known.history
 
@@ -40,12 +40,12 @@ class VersionDescriber:
                 writer = int(np.flatnonzero(columns.written == version)[0])
             else:
                 complete = int(operations.complete[columns.row[reads[0]]])
-                return describe.value_text(history.ops[complete].value)
+                return describe.format_value_shortened(history.ops[complete].value)
         written = history.ops[int(columns.start[writer])].value
-        return describe.value_text(written[1] if columns.observed[writer] >= 0 else written)
+        return describe.format_value_shortened(written[1] if columns.observed[writer] >= 0 else written)
 
     def describe_operation(self, operation: int) -> str:
-        return describe.describe(self.history, int(self.known.registers.row[operation]))
+        return describe.describe_operation(self.history, int(self.known.registers.row[operation]))
 
     def get_key(self, version: int) -> int | str | None:
         return self.history.keys[int(self.known.key[version])]
@@ -59,7 +59,7 @@ class VersionDescriber:
         """Return the index in the history of the operation's invocation."""
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
-    def with_observed_writes(self, operations: list[int], accused: int) -> list[int]:
+    def add_writers_of_values_read(self, operations: list[int], accused: int) -> list[int]:
         """Return `operations` plus the writes whose values they read, to give the evidence some context.
 
         The write that the offending operation, `accused`, read from is not added.
@@ -76,7 +76,7 @@ class VersionDescriber:
         """Describe each operation, in invocation order."""
         return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
 
-    def find_proving_operation(self, version: int) -> int:
+    def find_first_operation_proving_version(self, version: int) -> int:
         """Return the first operation to complete that proves that the version was written.
 
         Return -1 for an initial version.
@@ -100,7 +100,7 @@ class VersionDescriber:
                 writer
             ]
         if known.by[earlier] < known.since[later]:
-            witness = self.find_proving_operation(earlier)
+            witness = self.find_first_operation_proving_version(earlier)
             shown = [self.get_writer(earlier), witness, writer]
             text = (
                 f"{self.describe_operation(witness)}, before {self.format_value(later)} was written: "
@@ -118,7 +118,7 @@ class VersionDescriber:
             writer,
         ]
 
-    def explain_number_conflict(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
+    def explain_version_number_conflict(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
         """Describe two operations whose reported version numbers conflict. Return the text and the
         operations."""
         known, columns = self.known, self.known.registers

@@ -1,12 +1,12 @@
 """A graph of constraints on the order of versions, and a search for cycles in it.
 
-A vertex is a version, with the ids of `Registers`, or an auxiliary vertex for a moment in a key's timeline or
-in a session's use of a key. An edge means "precedes". The constraints can be satisfied iff there is no cycle.
-The auxiliary vertices keep the number of edges linear: everything before a moment precedes everything after
-it.
+A vertex is a version, with the ids of `RegisterOperations`, or an auxiliary vertex for a moment in a key's
+timeline or in a session's use of a key. An edge means "precedes". The constraints can be satisfied iff there
+is no cycle. The auxiliary vertices keep the number of edges linear: everything before a moment precedes
+everything after it.
 
-An edge's label is the operation that requires it, as a position in the columns of `Registers`. The label is
--1 if real time, a version number or a cas requires the edge.
+An edge's label is the operation that requires it, as a position in the columns of `RegisterOperations`. The
+label is -1 if real time, a version number or a cas requires the edge.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import RegisterArrays
 from splitbrain.checkers.versions._columns import VersionOrder
-from splitbrain.checkers.versions._versions import Versions
+from splitbrain.checkers.versions._versions import VersionHistory
 from splitbrain.harness.kernels.cache import njit
 
 CYCLE_STARTS_MAX = 200
@@ -75,7 +75,7 @@ class Graph:
         return shortest
 
 
-def build_known_order_graph(known: Versions) -> Graph:
+def build_version_order_graph(known: VersionHistory) -> Graph:
     """Build the graph of the constraints that follow from real time, compare-and-sets and version numbers."""
     columns = known.registers
     graph = Graph(columns.values)

@@ -13,14 +13,14 @@ import msgspec
 from msgspec.structs import astuple
 
 from splitbrain.checkers._common.calls import Anomaly, Call, add_location_to_errors
-from splitbrain.checkers._common.describe import value_text
+from splitbrain.checkers._common.describe import format_value_shortened
 from splitbrain.harness.history import History
 
 Value = int | str | None
 """None stands for a deleted key."""
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """A put or delete of one key at one revision. `witness` is an operation that shows that it happened."""
 
     revision: int
@@ -29,7 +29,9 @@ class Change(NamedTuple):
     witness: Call
 
     def __str__(self) -> str:
-        what = "the delete of" if self.value is None else f"the put of {value_text(self.value)} to"
+        what = (
+            "the delete of" if self.value is None else f"the put of {format_value_shortened(self.value)} to"
+        )
         return f"{what} {self.key} at revision {self.revision}"
 
 
@@ -61,12 +63,12 @@ class Read(NamedTuple):
     at: int
     revision: int
     """The store's, when it served the read."""
-    items: dict[str, Change]
+    items: dict[str, KeyChange]
     limit: int | None = None
     total: int | None = None
     """For a read with a limit, the number of keys that the store counted."""
 
-    def is_within_limit(self, key: str) -> bool:
+    def is_key_within_result_limit(self, key: str) -> bool:
         """Return whether `key` is in the range that this read covered before it reached its limit on results.
 
         If so, the read must show the key if the key exists.
@@ -74,9 +76,9 @@ class Read(NamedTuple):
         return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 
 
-class Notification(NamedTuple):
+class WatchNotification(NamedTuple):
     call: Call
-    events: list[Change]
+    events: list[KeyChange]
     progress: int | None
     oldest: int | None
 
@@ -87,7 +89,7 @@ class Watch(NamedTuple):
     start: int | None
     revision: int
     """The store's, when it created the watch."""
-    notifications: list[Notification]
+    notifications: list[WatchNotification]
 
     def __str__(self) -> str:
         start = f"after revision {self.revision}" if self.start is None else f"from revision {self.start}"
@@ -162,7 +164,7 @@ class ParsedOperations:
                 )
                 read = msgspec.convert(result, _ReadResult)
                 items = {
-                    key: Change(version, key, value, call) for key, (value, version) in read.items.items()
+                    key: KeyChange(version, key, value, call) for key, (value, version) in read.items.items()
                 }
                 selection = KeySelection(msgspec.convert(begun.key, str), is_prefix=True)
                 at = at or read.revision
@@ -178,26 +180,28 @@ class ParsedOperations:
                     raise ValueError("its process has no watch")
                 for polled in msgspec.convert(result, list[_PollResult]):
                     events = [self._record_watch_event(event, call) for event in polled.events]
-                    notification = Notification(call, events, polled.progress, polled.oldest)
+                    notification = WatchNotification(call, events, polled.progress, polled.oldest)
                     self._open[begun.process].notifications.append(notification)
 
-    def _record_watch_event(self, event: _WatchEvent, call: Call) -> Change:
+    def _record_watch_event(self, event: _WatchEvent, call: Call) -> KeyChange:
         if event.previous is not None:
             value, version = event.previous
-            items = {event.key: Change(version, event.key, value, call)}
+            items = {event.key: KeyChange(version, event.key, value, call)}
             selection = KeySelection(event.key, is_prefix=False)
             self.previous.append(Read(call, selection, event.revision - 1, event.revision, items))
-        return Change(event.revision, event.key, event.value, call)
+        return KeyChange(event.revision, event.key, event.value, call)
 
     def _add_write(self, call: Call) -> Write:
         write = Write(call, msgspec.convert(call.begun.value, dict[str, Value]))
         for key, value in write.values.items():
             if value is not None and self.puts.setdefault((key, value), write) is not write:
-                raise ValueError(f"{value_text(value)} was put to {key} before; values must be unique")
+                raise ValueError(
+                    f"{format_value_shortened(value)} was put to {key} before; values must be unique"
+                )
         self.writes.append(write)
         return write
 
-    def iter_watch_events(self) -> Iterator[Change]:
+    def iter_watch_events(self) -> Iterator[KeyChange]:
         for watch in self.watches:
             for notification in watch.notifications:
                 yield from notification.events
@@ -206,7 +210,7 @@ class ParsedOperations:
 _REVISION = attrgetter("revision")
 
 
-class Log:
+class RevisionLog:
     """The puts and deletes that certainly happened, ordered by revision.
 
     A change that contradicts the others is not included, and is reported in `anomalies`.
@@ -216,7 +220,7 @@ class Log:
         self.anomalies: list[Anomaly] = []
         self._puts = calls.puts
         self._owners: dict[int, Write] = {}
-        self._changes: dict[tuple[int, str], Change] = {}
+        self._changes: dict[tuple[int, str], KeyChange] = {}
         self._first_unknown_delete: dict[str, int] = {}
         for write in calls.writes:
             if write.call.ended is None:
@@ -234,10 +238,10 @@ class Log:
             else:
                 self._add_put(change)
         self._ordered = sorted(self._changes.values(), key=_REVISION)
-        self._by_key: defaultdict[str, list[Change]] = defaultdict(list)
+        self._by_key: defaultdict[str, list[KeyChange]] = defaultdict(list)
         for change in self._ordered:
             self._by_key[change.key].append(change)
-        self._selected: dict[KeySelection, list[Change]] = {}
+        self._selected: dict[KeySelection, list[KeyChange]] = {}
         self.unplaced = [write for write in calls.writes if write.revision is None]
         """The writes of unknown outcome whose revision no operation shows, in the order of invocation."""
         self._first_unplaced_put: dict[str, int] = {}
@@ -260,7 +264,7 @@ class Log:
             last = self.find_last_change(key, read.at)
             if last is not None and last.value is not None:
                 possible.add(key)
-                certain += not self.may_be_deleted(last, read.at, read.call)
+                certain += not self.may_key_have_been_deleted(last, read.at, read.call)
         for key, index in self._first_unplaced_put.items():
             if read.selection.has_key(key) and index < read.call.last_index:
                 possible.add(key)
@@ -269,13 +273,13 @@ class Log:
     def list_keys(self, selection: KeySelection) -> list[str]:
         return [key for key in self._by_key if selection.has_key(key)]
 
-    def find_last_change(self, key: str, revision: int) -> Change | None:
+    def find_last_change(self, key: str, revision: int) -> KeyChange | None:
         """Return the key's last change up to this revision."""
         changes = self._by_key.get(key, [])
         place = bisect_right(changes, revision, key=_REVISION)
         return changes[place - 1] if place else None
 
-    def iter_changes(self, selection: KeySelection, after: int, until: int) -> Iterator[Change]:
+    def iter_changes(self, selection: KeySelection, after: int, until: int) -> Iterator[KeyChange]:
         """Yield the selected keys' changes with `after < revision <= until`, in order."""
         if selection not in self._selected:
             self._selected[selection] = [one for one in self._ordered if selection.has_key(one.key)]
@@ -285,7 +289,7 @@ class Log:
         )
         return (changes[place] for place in places)
 
-    def may_be_deleted(self, put: Change, revision: int, witness: Call) -> bool:
+    def may_key_have_been_deleted(self, put: KeyChange, revision: int, witness: Call) -> bool:
         """Return whether a delete of unknown outcome may have removed the key of `put` by `revision`.
 
         Only deletes that began before the operation `witness` ended count.
@@ -305,9 +309,9 @@ class Log:
             return
         for key, value in write.values.items():
             if value is not None or key in write.changed:
-                self._changes[revision, key] = Change(revision, key, value, witness)
+                self._changes[revision, key] = KeyChange(revision, key, value, witness)
 
-    def _add_put(self, change: Change) -> None:
+    def _add_put(self, change: KeyChange) -> None:
         witness, write = change.witness, self._puts.get((change.key, change.value))
         if write is None or write.call.begun.index > witness.last_index:
             self._report_unexpected_change(change)
@@ -322,7 +326,7 @@ class Log:
             kind = "repeated write" if is_repeated else "inconsistent revision"
             self.anomalies.append(Anomaly(kind, text, (write.call, first, witness)))
 
-    def _add_delete(self, change: Change) -> None:
+    def _add_delete(self, change: KeyChange) -> None:
         owner = self._owners.get(change.revision)
         if owner is None:
             is_possible = self._has_indeterminate_delete(change.key, change.witness)
@@ -334,6 +338,6 @@ class Log:
         else:
             self._report_unexpected_change(change)
 
-    def _report_unexpected_change(self, change: Change) -> None:
+    def _report_unexpected_change(self, change: KeyChange) -> None:
         text = f"{change.witness} shows {change}, which no write can have made"
         self.anomalies.append(Anomaly("unexpected change", text, (change.witness,)))

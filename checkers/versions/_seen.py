@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.versions._columns import Column, VersionFacts
-from splitbrain.checkers.versions._versions import Versions
+from splitbrain.checkers.versions._columns import Column, OperationVersionColumns
+from splitbrain.checkers.versions._versions import VersionHistory
 
 
-def build_version_facts(session: Column, known: Versions) -> VersionFacts:
+def build_operation_version_columns(session: Column, known: VersionHistory) -> OperationVersionColumns:
     """Collect, for each operation, what is known about the versions that it read and wrote.
 
     `session` has each operation's session, numbered from 0, or -1 if it has none.
@@ -28,7 +28,7 @@ def build_version_facts(session: Column, known: Versions) -> VersionFacts:
     of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), known.number[observed])
     of_write = np.where(repeated, number_of_row, known.number[written])
     place = assign_pair_ids(session, columns.key)
-    return VersionFacts(
+    return OperationVersionColumns(
         session=session,
         place=place,
         spot=assign_pair_ids(place, observed),
@@ -45,18 +45,18 @@ def build_version_facts(session: Column, known: Versions) -> VersionFacts:
     )
 
 
-def find_regressions(
-    seen: VersionFacts, known: Versions, *, one_sequence: bool
+def find_session_guarantee_violations(
+    seen: OperationVersionColumns, known: VersionHistory, *, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
     `one_sequence` means that version numbers are comparable across keys. The main result is the first array:
     for each session guarantee and operation, the earlier operation that is contradicted, or -1.
-    `_session_order.find_regressing_pairs` describes all three arrays.
+    `_session_order.find_pairs_violating_session_guarantees` describes all three arrays.
     """
     from splitbrain.checkers.versions import _session_order
 
-    return _session_order.find_regressing_pairs(known.registers.arrays, seen, one_sequence)
+    return _session_order.find_pairs_violating_session_guarantees(known.registers.arrays, seen, one_sequence)
 
 
 def assign_pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:

@@ -2,9 +2,9 @@
 
 A *session* is a group of operations, in which one precedes another if it completed before the other was
 invoked. A process's operations never overlap, but a server's may. Operations are positions in the columns of
-`Registers`. `_versions` explains `by`, `since`, `number` and `over`. `VersionFacts` has these per operation,
-for the version that it observed and the one that it wrote. Unknown values are `horizon` for `by`, and -1 for
-`since` and `number`.
+`RegisterOperations`. `_versions` explains `by`, `since`, `number` and `over`. `OperationVersionColumns` has
+these per operation, for the version that it observed and the one that it wrote. Unknown values are `horizon`
+for `by`, and -1 for `since` and `number`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import RegisterArrays
-from splitbrain.checkers.versions._columns import VersionFacts
+from splitbrain.checkers.versions._columns import OperationVersionColumns
 from splitbrain.harness.kernels.cache import njit
 
 RYW, MR, MW, WFR, PREFIX = range(5)
@@ -21,8 +21,8 @@ RYW, MR, MW, WFR, PREFIX = range(5)
 
 
 @njit(cache=True, nogil=True)
-def find_regressing_pairs(
-    operations: RegisterArrays, seen: VersionFacts, one_sequence: bool
+def find_pairs_violating_session_guarantees(
+    operations: RegisterArrays, seen: OperationVersionColumns, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 

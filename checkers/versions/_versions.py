@@ -26,7 +26,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.initial_values import infer_initial_values, resolve_specified_initial_values
-from splitbrain.checkers._common.register_columns import Registers, to_register_columns
+from splitbrain.checkers._common.register_columns import RegisterOperations, to_register_columns
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.harness.history import OK, History
@@ -37,14 +37,14 @@ one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Versions:
+class VersionHistory:
     """A history of registers, with what is known about when each version was written and overwritten.
 
-    A version is one value of one key. Versions have the ids that `Registers` gives to values.
+    A version is one value of one key. Versions have the ids that `RegisterOperations` gives to values.
     """
 
     history: History
-    registers: Registers
+    registers: RegisterOperations
     number_of_row: NDArray[np.int64]
     """For each operation, the version number that it reported, or -1."""
     repeated: NDArray[np.bool_]
@@ -90,7 +90,7 @@ class Versions:
         return np.asarray(in_time | numbered | made_from)
 
 
-def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> Versions:
+def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> VersionHistory:
     """Work out when each version of each register was written and overwritten.
 
     If `writes` is "unordered", real time is not used to order the writes. `initial` is the registers' initial
@@ -124,14 +124,14 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     over, over_by, next_number, maybe_over = _order.find_overwrites(
         VersionOrder(repeated, key, writer, since, by, number), columns.observed, numbered, columns.horizon
     )
-    return Versions(
+    return VersionHistory(
         history, columns, number_of_row, repeated, key, writer, since, by, happened, number, over, over_by,
         next_number, maybe_over, {history.keys[key]: value for key, value in first.items()},
     )  # fmt: skip
 
 
 def _collect_version_numbers(
-    columns: Registers, number_of_row: NDArray[np.int64], repeated: NDArray[np.bool_]
+    columns: RegisterOperations, number_of_row: NDArray[np.int64], repeated: NDArray[np.bool_]
 ) -> NDArray[np.int64]:
     """Return the version number that the system reported for each version, or -1 if it reported none.
 
@@ -147,7 +147,7 @@ def _collect_version_numbers(
     return number
 
 
-def find_number_conflicts(known: Versions) -> list[tuple[int, int, int]]:
+def find_version_number_conflicts(known: VersionHistory) -> list[tuple[int, int, int]]:
     """Find the conflicts among the version numbers that the system reported.
 
     There is a conflict if one value of a key got two numbers, or if two values of a key got the same number.

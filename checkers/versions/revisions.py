@@ -39,7 +39,7 @@ from itertools import accumulate, pairwise
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.calls import Anomaly, Call, build_evidence_per_anomaly_kind
-from splitbrain.checkers.versions._revision_log import Change, Log, ParsedOperations, Read, Watch
+from splitbrain.checkers.versions._revision_log import KeyChange, ParsedOperations, Read, RevisionLog, Watch
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -96,7 +96,7 @@ class Revisions:
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
     def _find_anomalies(self, calls: ParsedOperations) -> Iterator[Anomaly]:
-        log = Log(calls)
+        log = RevisionLog(calls)
         yield from log.anomalies
         yield from _check_real_time_order(calls, fresh=self.fresh)
         if self.dense:
@@ -117,7 +117,7 @@ class Revisions:
                 _check_event_order,
                 _check_missed_events,
                 _check_progress_and_cancellation,
-                _check_progress_not_before_start,
+                _check_progress_revision_lower_bound,
             ):
                 yield from check(log, watch)
 
@@ -148,7 +148,7 @@ def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[
         *((read.revision, read.call) for read in calls.reads),
         *((event.revision, event.witness) for event in calls.iter_watch_events()),
     ]
-    anywhere = _HighestRevisionIndex(seen)
+    anywhere = _HighestRevisionFinder(seen)
     for revision, write in writes:
         needs_new_revision = bool(write.changed) or write.call.ended is None
         floor, witness = anywhere.find_highest_before(write.call)
@@ -156,7 +156,7 @@ def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[
             yield _build_regression_anomaly(_DECREASING, write.call, revision, witness, floor)
     nodes = {read.call.begun.node for read in calls.reads if fresh} - {None}
     by_node = {
-        node: _HighestRevisionIndex([one for one in seen if one[1].begun.node == node]) for node in nodes
+        node: _HighestRevisionFinder([one for one in seen if one[1].begun.node == node]) for node in nodes
     }
     for read in calls.reads:
         # A node that is behind the others is stale. A node that is behind itself has lost revisions.
@@ -167,7 +167,7 @@ def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[
                 break
 
 
-class _HighestRevisionIndex:
+class _HighestRevisionFinder:
     """An index that finds the highest revision returned before a given operation began."""
 
     def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
@@ -193,7 +193,7 @@ def _build_regression_anomaly(kind: str, call: Call, revision: int, witness: Cal
     return Anomaly(kind, text, (witness, call))
 
 
-def _check_revision_gaps(log: Log) -> Iterator[Anomaly]:
+def _check_revision_gaps(log: RevisionLog) -> Iterator[Anomaly]:
     """Yield the first gap in the revision numbers that writes of unknown outcome cannot explain."""
     begins, skipped = [write.call.begun.index for write in log.unplaced], 0
     for (before, earlier), (revision, witness) in pairwise(log.list_known_revisions()):
@@ -208,7 +208,7 @@ def _check_revision_gaps(log: Log) -> Iterator[Anomaly]:
             return
 
 
-def _check_read_against_log(log: Log, read: Read) -> Iterator[Anomaly]:
+def _check_read_against_log(log: RevisionLog, read: Read) -> Iterator[Anomaly]:
     for key, item in read.items.items():
         last = log.find_last_change(key, read.at)
         text = f"{read.call} of {read.selection} at revision {read.at} shows {item}"
@@ -219,11 +219,11 @@ def _check_read_against_log(log: Log, read: Read) -> Iterator[Anomaly]:
                 "wrong state", f"{text}, but {last.witness} shows {last}", (last.witness, read.call)
             )
     for key in log.list_keys(read.selection):
-        if key not in read.items and read.is_within_limit(key):
+        if key not in read.items and read.is_key_within_result_limit(key):
             yield from _check_missing_key(log, key, read.at, read.call)
 
 
-def _check_key_count(log: Log, read: Read) -> Iterator[Anomaly]:
+def _check_key_count(log: RevisionLog, read: Read) -> Iterator[Anomaly]:
     if read.limit is None or read.total is None:
         return
     least, most = log.compute_key_count_bounds(read)
@@ -236,21 +236,25 @@ def _check_key_count(log: Log, read: Read) -> Iterator[Anomaly]:
         yield Anomaly("wrong count", f"{text}, but there were {expected}", (read.call,))
 
 
-def _check_missing_key(log: Log, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
+def _check_missing_key(log: RevisionLog, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
     last = log.find_last_change(key, revision)
-    if last is not None and last.value is not None and not log.may_be_deleted(last, revision, call):
+    if (
+        last is not None
+        and last.value is not None
+        and not log.may_key_have_been_deleted(last, revision, call)
+    ):
         text = f"{call} found no {key} at revision {revision}, but {last.witness} shows {last}"
         yield Anomaly("wrong state", f"{text}, and no delete came between", (last.witness, call))
 
 
-def _check_event_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_event_order(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly for the first event that a watch delivered wrongly.
 
     An event is wrong if the watch did not request it, if it is a duplicate or out of order, or if it arrives
     in another notification than the rest of its revision.
     """
-    delivered: dict[tuple[int, str], Change] = {}
-    previous: Change | None = None
+    delivered: dict[tuple[int, str], KeyChange] = {}
+    previous: KeyChange | None = None
     for notification in watch.notifications:
         for place, event in enumerate(notification.events):
             other = previous or event
@@ -269,7 +273,7 @@ def _check_event_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
             return
 
 
-def _find_revision_before_start(watch: Watch) -> int:
+def _find_revision_before_watch_start(watch: Watch) -> int:
     """Return the revision just before the watch's start. The watch must deliver every later change."""
     if watch.start is not None:
         return watch.start - 1
@@ -278,7 +282,7 @@ def _find_revision_before_start(watch: Watch) -> int:
     return min(watch.revision, first - 1)
 
 
-def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_missed_events(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly for the first change that a watch skipped.
 
     A change is skipped if the watch did not deliver it, but delivered another of the same or a later
@@ -287,7 +291,7 @@ def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
     events = [event for one in watch.notifications for event in one.events]
     delivered = {(event.revision, event.key) for event in events}
     last = max((event.revision for event in events), default=0)
-    for change in log.iter_changes(watch.selection, _find_revision_before_start(watch), last):
+    for change in log.iter_changes(watch.selection, _find_revision_before_watch_start(watch), last):
         if (change.revision, change.key) not in delivered:
             passing = next(event for event in events if event.revision >= change.revision)
             kind = "partial revision" if passing.revision == change.revision else "missed event"
@@ -296,14 +300,14 @@ def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
             return
 
 
-def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_progress_and_cancellation(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly for the watch's first premature progress notification or needless cancellation.
 
     A progress notification is premature if some change up to its revision has not been delivered. A
     cancellation because of compaction is needless if the store still has the next revision that the watch
     needs.
     """
-    position, is_exact = _find_revision_before_start(watch), watch.start is not None
+    position, is_exact = _find_revision_before_watch_start(watch), watch.start is not None
     for call, events, progress, oldest in watch.notifications:
         if events:
             position, is_exact = max(position, *(event.revision for event in events)), True
@@ -322,7 +326,7 @@ def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly
             return
 
 
-def _check_progress_not_before_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_progress_revision_lower_bound(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly for the watch's first progress notification with a revision below `watch.start - 1`.
 
     A client that resumed the watch from that revision would start too early.

@@ -37,8 +37,11 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
-from splitbrain.checkers.versions._versions import Versions, infer_versions
+from splitbrain.checkers.versions._seen import (
+    build_operation_version_columns,
+    find_session_guarantee_violations,
+)
+from splitbrain.checkers.versions._versions import VersionHistory, infer_versions
 from splitbrain.harness.faults.timeline import RestartIndex
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -71,23 +74,23 @@ class Servers:
             known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
-        life, names = assign_incarnations(known, self.nodes)
+        life, names = find_server_incarnation_per_operation(known, self.nodes)
         if not len(names):
             return self._build_unknown_verdict(
                 "There is nothing to judge: no operation says which node it talked to."
             )
-        seen = build_version_facts(life, known)
-        earlier, same, judged = find_regressions(seen, known, one_sequence=self.one_sequence)
+        seen = build_operation_version_columns(life, known)
+        earlier, same, judged = find_session_guarantee_violations(seen, known, one_sequence=self.one_sequence)
         back = np.flatnonzero(earlier[_MONOTONIC] >= 0)
         torn = np.flatnonzero((earlier[_PREFIX] >= 0) & (earlier[_MONOTONIC] < 0))
         finding = _EvidenceBuilder(known, [names[one] for one in life.tolist()])
         evidence = [
             *(
-                finding.build_for_nonmonotonic_read(at, int(earlier[_MONOTONIC, at]), int(same[at]))
+                finding.build_nonmonotonic_read_evidence(at, int(earlier[_MONOTONIC, at]), int(same[at]))
                 for at in back[:EVIDENCE_MAX]
             ),
             *(
-                finding.build_for_inconsistent_prefix(at, int(earlier[_PREFIX, at]))
+                finding.build_inconsistent_prefix_evidence(at, int(earlier[_PREFIX, at]))
                 for at in torn[:EVIDENCE_MAX]
             ),
         ]
@@ -124,7 +127,7 @@ class Servers:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
-class Incarnations:
+class ServerIncarnations:
     """An index of which incarnation of each server was running at a given event.
 
     Each restart begins a new incarnation. An operation belongs to the incarnation in which it was invoked.
@@ -150,14 +153,16 @@ class Incarnations:
     of = find_incarnation
 
 
-def assign_incarnations(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
+def find_server_incarnation_per_operation(
+    known: VersionHistory, nodes: Sequence[str]
+) -> tuple[NDArray[np.int64], list[str]]:
     """Find which server incarnation served each operation. A server gets a new incarnation when it restarts.
 
     Return an array with each operation's incarnation id (-1 if there is none), and a list with the node name
     for each id.
     """
     history, columns = known.history, known.registers
-    of_servers = Incarnations(history, nodes)
+    of_servers = ServerIncarnations(history, nodes)
     names: list[str] = []
     ids: dict[tuple[str, int], int] = {}
     found = np.full(len(columns.row), -1, np.int64)
@@ -176,12 +181,12 @@ def assign_incarnations(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[
 class _EvidenceBuilder:
     """Builds the evidence for violations by servers."""
 
-    def __init__(self, known: Versions, nodes: list[str]) -> None:
+    def __init__(self, known: VersionHistory, nodes: list[str]) -> None:
         self.known = known
         self.words = VersionDescriber(known)
         self.nodes = nodes
 
-    def build_for_nonmonotonic_read(self, at: int, before: int, same: int) -> Evidence:
+    def build_nonmonotonic_read_evidence(self, at: int, before: int, same: int) -> Evidence:
         """Build the evidence that the read `at` returned an older version than the earlier read `before`.
 
         `same` is a still earlier read that returned the same value as `at`, or -1.
@@ -202,7 +207,7 @@ class _EvidenceBuilder:
         )
         return self._build_evidence("monotonic-reads", at, text, [before, at, *shown])
 
-    def build_for_inconsistent_prefix(self, at: int, before: int) -> Evidence:
+    def build_inconsistent_prefix_evidence(self, at: int, before: int) -> Evidence:
         """Build the evidence that a server's reads show no consistent prefix of the writes.
 
         The earlier operation `before` saw a write W. The later read `at` returned a value that had already
@@ -217,7 +222,7 @@ class _EvidenceBuilder:
         )
         if known.over[version] < known.since[newer]:
             successor = int(known.over_by[version])
-            witness = words.find_proving_operation(successor)
+            witness = words.find_first_operation_proving_version(successor)
             text += (
                 f"{words.format_value(version)} had been overwritten "
                 f"before {words.format_value(newer)} was written: "
@@ -236,7 +241,7 @@ class _EvidenceBuilder:
     def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         words, node = self.words, self.nodes[at]
         version = int(self.known.registers.observed[at])
-        operations = words.with_observed_writes(operations, at)
+        operations = words.add_writers_of_values_read(operations, at)
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{node} broke {kind}{words.format_key_suffix(version)}: {description}.",
@@ -248,5 +253,5 @@ class _EvidenceBuilder:
 
 
 # Earlier names.
-Lives = Incarnations
-lives = assign_incarnations
+Lives = ServerIncarnations
+lives = find_server_incarnation_per_operation

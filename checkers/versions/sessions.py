@@ -48,8 +48,17 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import assign_pair_ids, build_version_facts, find_regressions
-from splitbrain.checkers.versions._versions import Versions, Writes, find_number_conflicts, infer_versions
+from splitbrain.checkers.versions._seen import (
+    assign_pair_ids,
+    build_operation_version_columns,
+    find_session_guarantee_violations,
+)
+from splitbrain.checkers.versions._versions import (
+    VersionHistory,
+    Writes,
+    find_version_number_conflicts,
+    infer_versions,
+)
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -117,19 +126,19 @@ class _CausalEdges:
 class _SessionCheck:
     """One run of the `Sessions` checker. It collects the violations of each session guarantee."""
 
-    def __init__(self, checker: Sessions, known: Versions) -> None:
+    def __init__(self, checker: Sessions, known: VersionHistory) -> None:
         self.checker = checker
         self.known = known
         self.words = VersionDescriber(known)
         process = known.history.operations.process[known.registers.row]
         self.session = np.unique(process, return_inverse=True)[1].astype(np.int64)
-        self.seen = build_version_facts(self.session, known)
+        self.seen = build_operation_version_columns(self.session, known)
         self.broken: dict[str, int] = {}
         self.evidence: dict[str, list[Evidence]] = {}
         self.doubts: list[str] = []
 
     def run_checks(self) -> Verdict:
-        earlier, same, judged = find_regressions(self.seen, self.known, one_sequence=False)
+        earlier, same, judged = find_session_guarantee_violations(self.seen, self.known, one_sequence=False)
         for code, name in enumerate(SINGLE):
             behind = np.flatnonzero(earlier[code] >= 0)
             self.broken[name] = len(behind)
@@ -145,18 +154,18 @@ class _SessionCheck:
                 self.evidence[name] = [
                     self._build_causal_evidence(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
                 ]
-        self._record_cyclic_violations()
+        self._record_version_order_cycles()
         counts = [int(judged[code]) for code in (0, 1, 2, 3, -1, -1)]
         return self._build_verdict(dict(zip(GUARANTEES, counts, strict=True)))
 
     # --- What the guarantees demand together ---------------------------------------------------------------
 
-    def _record_cyclic_violations(self) -> None:
+    def _record_version_order_cycles(self) -> None:
         """Record the violations that involve more than two operations. They appear as cycles in the order of
         versions."""
-        from splitbrain.checkers.versions._graph import build_known_order_graph
+        from splitbrain.checkers.versions._graph import build_version_order_graph
 
-        base_graph = build_known_order_graph(self.known)
+        base_graph = build_version_order_graph(self.known)
         if cycle := base_graph.find_short_cycle():
             self._record_cycle("version order", cycle)
             return
@@ -277,10 +286,10 @@ class _SessionCheck:
             self._build_evidence(
                 "version numbers",
                 version,
-                *words.explain_number_conflict(version, *operations),
+                *words.explain_version_number_conflict(version, *operations),
                 operations[-1],
             )
-            for version, *operations in find_number_conflicts(self.known)
+            for version, *operations in find_version_number_conflicts(self.known)
         ]
 
     def _build_regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
@@ -361,7 +370,7 @@ class _SessionCheck:
         self, kind: str, version: int, description: str, operations: list[int], accused: int
     ) -> Evidence:
         words = self.words
-        operations = words.with_observed_writes(operations, accused)
+        operations = words.add_writers_of_values_read(operations, accused)
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",

@@ -34,7 +34,7 @@ from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.register_kinds import READ
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._versions import Versions, infer_versions
+from splitbrain.checkers.versions._versions import VersionHistory, infer_versions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -101,7 +101,9 @@ class Staleness:
         bounds += [f"{self.versions} versions"] if self.versions is not None else []
         return f" (bound: {', '.join(bounds)})" if bounds else ""
 
-    def _build_verdict_details(self, known: Versions, measured: _ReadStaleness, wrong: int) -> dict[str, Any]:
+    def _build_verdict_details(
+        self, known: VersionHistory, measured: _ReadStaleness, wrong: int
+    ) -> dict[str, Any]:
         perhaps = np.zeros(len(measured.read), np.bool_)
         if self.seconds is not None:
             perhaps |= measured.seconds_most > self.seconds
@@ -130,7 +132,7 @@ class Staleness:
 class _ReadStaleness:
     """Lower and upper bounds on how stale each read was, in seconds and in versions, as parallel arrays.
 
-    `read` has each read's position in `Registers`.
+    `read` has each read's position in `RegisterOperations`.
     """
 
     read: NDArray[np.int64]
@@ -140,7 +142,7 @@ class _ReadStaleness:
     versions_most: NDArray[np.int64]
 
     @staticmethod
-    def from_versions(known: Versions) -> _ReadStaleness:
+    def from_versions(known: VersionHistory) -> _ReadStaleness:
         from splitbrain.checkers.versions import _order
 
         columns, horizon = known.registers, known.horizon
@@ -159,11 +161,11 @@ class _ReadStaleness:
         return _ReadStaleness(read, least, most, versions_least, versions_most)
 
 
-def _build_stale_read_evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
+def _build_stale_read_evidence(known: VersionHistory, measured: _ReadStaleness, at: int) -> Evidence:
     words, read = VersionDescriber(known), int(measured.read[at])
     version = int(known.registers.observed[read])
     successor = int(known.over_by[version])
-    witness = words.find_proving_operation(successor)
+    witness = words.find_first_operation_proving_version(successor)
     seconds, behind = float(measured.seconds_least[at]), int(measured.versions_least[at])
     return Evidence(
         kind="stale-read",
@@ -188,7 +190,9 @@ def _build_stale_read_evidence(known: Versions, measured: _ReadStaleness, at: in
     )
 
 
-def _summarize_staleness_by_node(known: Versions, measured: _ReadStaleness) -> dict[str, dict[str, float]]:
+def _summarize_staleness_by_node(
+    known: VersionHistory, measured: _ReadStaleness
+) -> dict[str, dict[str, float]]:
     """Return, per node, the number of reads, the number that were certainly stale, and the worst
     staleness."""
     node = known.history.node[known.registers.start[measured.read]]

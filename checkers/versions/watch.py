@@ -43,9 +43,16 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
-from splitbrain.checkers.versions._versions import Versions, find_number_conflicts, infer_versions
-from splitbrain.checkers.versions.servers import assign_incarnations
+from splitbrain.checkers.versions._seen import (
+    build_operation_version_columns,
+    find_session_guarantee_violations,
+)
+from splitbrain.checkers.versions._versions import (
+    VersionHistory,
+    find_version_number_conflicts,
+    infer_versions,
+)
+from splitbrain.checkers.versions.servers import find_server_incarnation_per_operation
 from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -83,7 +90,11 @@ class Watch:
         if not (watches.outcome == OK).any():
             return self._build_unknown_verdict("There is nothing to judge: no watch was answered.")
         check = _WatchCheck(self, history, known, watches)
-        evidence = [*check.check_values_and_indices(), *check.check_regressions(), *check.check_delays()]
+        evidence = [
+            *check.check_values_and_indices(),
+            *check.check_for_version_regressions(),
+            *check.check_for_late_wake_ups(),
+        ]
         blocked = watches.index > 0
         changed = watches.due < np.where(watches.complete >= 0, watches.complete, len(history))
         figures = check.compute_metrics()
@@ -163,7 +174,7 @@ class _WatchColumns:
     """The version that had taken effect by the event `due`, or -1."""
 
     @staticmethod
-    def from_history(history: History, known: Versions) -> _WatchColumns:
+    def from_history(history: History, known: VersionHistory) -> _WatchColumns:
         operations = history.operations
         row = np.flatnonzero(operations.f == history.fs.index("watch") if "watch" in history.fs else False)
         asked = [history.ops[at].value for at in operations.invoke[row].tolist()]
@@ -175,7 +186,7 @@ class _WatchColumns:
         ]
         index = np.array([one["index"] for one in asked], np.int64)
         shown = np.array([-1 if one is None else one["index"] for one in given], np.int64)
-        due, due_by = _find_awaited_changes(known, row, operations.key[row], index, shown)
+        due, due_by = _find_versions_that_should_wake_watches(known, row, operations.key[row], index, shown)
         return _WatchColumns(
             row,
             operations.invoke[row],
@@ -189,8 +200,8 @@ class _WatchColumns:
         )
 
 
-def _find_awaited_changes(
-    known: Versions,
+def _find_versions_that_should_wake_watches(
+    known: VersionHistory,
     row: NDArray[np.int64],
     key: NDArray[np.int32],
     index: NDArray[np.int64],
@@ -231,7 +242,9 @@ def _find_awaited_changes(
 class _WatchCheck:
     """One run of the `Watch` checker. It finds violations, and measures how long watches took to wake."""
 
-    def __init__(self, checker: Watch, history: History, known: Versions, watches: _WatchColumns) -> None:
+    def __init__(
+        self, checker: Watch, history: History, known: VersionHistory, watches: _WatchColumns
+    ) -> None:
         self.checker = checker
         self.history = history
         self.known = known
@@ -246,7 +259,7 @@ class _WatchCheck:
 
     # --- Time --------------------------------------------------------------------------------------------
 
-    def check_delays(self) -> Iterator[Evidence]:
+    def check_for_late_wake_ups(self) -> Iterator[Evidence]:
         """Yield evidence of watches that returned late or never, although the cluster was healthy."""
         for at in np.flatnonzero(self.watches.outcome != FAIL).tolist():
             began, ended, due = self._get_watch_times(at)
@@ -267,7 +280,7 @@ class _WatchCheck:
     def _build_late_wake_up_evidence(self, at: int, due: int) -> Evidence:
         watches, words = self.watches, self.words
         version = int(watches.due_by[at])
-        witness = words.find_proving_operation(version)
+        witness = words.find_first_operation_proving_version(version)
         began, ended, _ = self._get_watch_times(at)
         late = (ended - max(began, due)) / 1e9
         if watches.outcome[at] != OK:
@@ -299,7 +312,7 @@ class _WatchCheck:
 
     # --- Order -------------------------------------------------------------------------------------------
 
-    def check_regressions(self) -> Iterator[Evidence]:
+    def check_for_version_regressions(self) -> Iterator[Evidence]:
         """Yield evidence of watches that returned an older version than an earlier response did.
 
         If the checker's option `fresh` is set, a version that is older than a completed write is reported
@@ -309,8 +322,10 @@ class _WatchCheck:
         if self.checker.fresh:
             life = np.zeros(len(columns.row), np.int64)
         else:
-            life, _ = assign_incarnations(known, self.checker.nodes)
-        earlier, same, _ = find_regressions(build_version_facts(life, known), known, one_sequence=False)
+            life, _ = find_server_incarnation_per_operation(known, self.checker.nodes)
+        earlier, same, _ = find_session_guarantee_violations(
+            build_operation_version_columns(life, known), known, one_sequence=False
+        )
         for code in (0, 1) if self.checker.fresh else (1,):
             for at in np.flatnonzero(earlier[code] >= 0).tolist():
                 before, again = int(earlier[code, at]), int(same[at]) if code else -1
@@ -333,7 +348,7 @@ class _WatchCheck:
         A value is wrong if no client wrote it. Indices are wrong if they do not match values one to one, or
         contradict the real-time order of the writes.
         """
-        from splitbrain.checkers.versions._graph import build_known_order_graph
+        from splitbrain.checkers.versions._graph import build_version_order_graph
 
         known, columns, words = self.known, self.known.registers, self.words
         strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
@@ -341,10 +356,10 @@ class _WatchCheck:
             version = int(columns.observed[at])
             text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
             yield self._build_version_evidence("read from nowhere", version, text, [at])
-        for version, one, other in find_number_conflicts(known):
-            text, shown = words.explain_number_conflict(version, one, other)
+        for version, one, other in find_version_number_conflicts(known):
+            text, shown = words.explain_version_number_conflict(version, one, other)
             yield self._build_version_evidence("index", version, text, shown)
-        cycle = build_known_order_graph(known).find_short_cycle()
+        cycle = build_version_order_graph(known).find_short_cycle()
         if cycle:
             text, shown = words.explain_cycle(cycle, lambda version, label: ("", []))
             yield self._build_version_evidence("index", cycle[-1][0], text, shown)
@@ -352,7 +367,7 @@ class _WatchCheck:
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
     def _describe_watch(self, at: int) -> str:
-        return describe.describe(self.history, int(self.watches.row[at]))
+        return describe.describe_operation(self.history, int(self.watches.row[at]))
 
     def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         row = int(self.watches.row[at])

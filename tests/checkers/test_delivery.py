@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers.delivery import Delivery, Guarantee, Order, parse_delivery_checker
+from splitbrain.checkers.delivery import Delivery, Guarantee, Order, build_delivery_checker
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
@@ -153,10 +153,10 @@ def test_the_time_to_delivery_is_told(recorded: Recorded) -> None:
 
 
 def test_promises_are_named_on_the_command_line() -> None:
-    assert parse_delivery_checker("") == Delivery("exactly-once", "none")
-    assert parse_delivery_checker("total,at-least-once") == Delivery("at-least-once", "total")
+    assert build_delivery_checker("") == Delivery("exactly-once", "none")
+    assert build_delivery_checker("total,at-least-once") == Delivery("at-least-once", "total")
     with pytest.raises(ValueError, match="no promise 'always' of delivery; there are exactly-once, "):
-        parse_delivery_checker("always")
+        build_delivery_checker("always")
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_columns import FailedCas, to_register_columns
 from splitbrain.checkers.linearizability import _search
 from splitbrain.checkers.linearizability._configurations import EXHAUSTED, LINEARIZABLE
-from splitbrain.checkers.linearizability._search import Problem, search
+from splitbrain.checkers.linearizability._search import SearchProblem, search_for_linearization
 from splitbrain.checkers.linearizability._simplify import build_search_arrays
 from splitbrain.checkers.linearizability._versioned import UNDECIDED, check_versions
 from splitbrain.checkers.linearizability._zones import NO_VIOLATION, check_zones, drop_uncheckable_operations
@@ -60,7 +60,7 @@ def agree(
         if one.accused is not None and (picture := one.details.get("picture")) is not None:
             assert picture["operations"][picture["stuck"]]["event"] == one.accused
             row = int(np.flatnonzero(history.operations.invoke == one.accused)[0])
-            assert describe.describe(history, row) in one.summary, (
+            assert describe.describe_operation(history, row) in one.summary, (
                 "the picture accuses another than the words"
             )
         msgspec.json.encode(one)
@@ -174,7 +174,7 @@ def test_zones_and_the_search_agree(choices: Choices) -> None:
     for key in range(columns.keys):
         assert not general[key]
         problem = build_register_problem(columns, np.flatnonzero(columns.key == key), key)
-        result = search(problem, deadline=time.monotonic() + 10, memory_bytes_max=1 << 30)
+        result = search_for_linearization(problem, deadline=time.monotonic() + 10, memory_bytes_max=1 << 30)
         assert (result.verdict == "linearizable") == (found[key] == NO_VIOLATION)
 
 
@@ -193,7 +193,7 @@ def test_a_search_by_stretches_finds_what_one_in_depth_finds(
     assert by_stretches(problem, stretch) == expected
 
 
-def by_stretches(problem: Problem, stretch: int) -> str:
+def by_stretches(problem: SearchProblem, stretch: int) -> str:
     plan = build_search_arrays(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon, 0, 99
     )

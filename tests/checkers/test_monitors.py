@@ -9,7 +9,11 @@ import pytest
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import model_named
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, monitor_of
+from splitbrain.checkers.linearizability.monitors import (
+    CallColumns,
+    MonitorCannotDecide,
+    find_monitor_for_model,
+)
 from splitbrain.checkers.linearizability.monitors._trees import pop_first_zero
 from splitbrain.harness import cli
 from splitbrain.harness.history import History, Op, encode
@@ -363,10 +367,10 @@ def test_what_a_monitor_cannot_decide_is_searched(
     recorded: Recorded, model: str, operations: list[Rows], why: str
 ) -> None:
     history = recorded(*sorted((row for rows in operations for row in rows), key=lambda row: row[0]))
-    monitor = monitor_of(model_named(model))
+    monitor = find_monitor_for_model(model_named(model))
     assert monitor is not None
-    with pytest.raises(Ambiguous, match=why):
-        monitor(Calls.of(history, model_named(model), np.arange(len(history.operations))))
+    with pytest.raises(MonitorCannotDecide, match=why):
+        monitor(CallColumns.of(history, model_named(model), np.arange(len(history.operations))))
     verdict = Linearizable(model).check(history)
     assert (verdict.valid, verdict.details["keys by search"]) == ("valid", 1)
 

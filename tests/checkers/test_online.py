@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.linearizability import online
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.linearizability.online import Follower, RegisterFollower
-from splitbrain.checkers.online_set import SetFollower
+from splitbrain.checkers.linearizability.online import OnlineChecker, OnlineRegisterChecker
+from splitbrain.checkers.online_set import OnlineSetChecker
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict, Violation
@@ -109,7 +109,7 @@ def sets(steps: Choices, *, honest: bool) -> list[Op]:
     return script.ops
 
 
-def follow(follower: Follower, ops: Iterable[Op]) -> Violation | None:
+def follow(follower: OnlineChecker, ops: Iterable[Op]) -> Violation | None:
     for op in ops:
         violation = follower.event(op)
         if violation is not None:
@@ -118,7 +118,7 @@ def follow(follower: Follower, ops: Iterable[Op]) -> Violation | None:
     return None
 
 
-def assert_agreement(follower: Follower, check: Callable[[History], bool], ops: Sequence[Op]) -> None:
+def assert_agreement(follower: OnlineChecker, check: Callable[[History], bool], ops: Sequence[Op]) -> None:
     """`check`: whether a history is in order. What is wrong stays wrong, so two prefixes stand for all."""
     violation = follow(follower, ops)
     if violation is None:
@@ -139,7 +139,7 @@ def test_registers_are_followed_exactly(steps: Choices, cas: bool, values: int, 
     with pytest.MonkeyPatch.context() as patch:
         # So that it forgets at every write whatever it may.
         patch.setattr(online, "_FORGET_AFTER", 1 if forgetful else 1024)
-        assert_agreement(RegisterFollower(), linearizable, registers(steps, cas=cas, values=values))
+        assert_agreement(OnlineRegisterChecker(), linearizable, registers(steps, cas=cas, values=values))
 
 
 @given(STEPS, st.booleans())
@@ -148,7 +148,7 @@ def test_keys_whose_values_repeat_are_given_up_or_followed_exactly(steps: Choice
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(online, "_FORGET_AFTER", 1 if forgetful else 1024)
         ops = registers(steps, cas=True, values=6, keys=2, unique=False)
-        assert_agreement(RegisterFollower(), linearizable, ops)
+        assert_agreement(OnlineRegisterChecker(), linearizable, ops)
 
 
 @given(STEPS, st.booleans())
@@ -157,7 +157,7 @@ def test_linearizable_sets_are_followed_exactly(steps: Choices, honest: bool) ->
     def in_order(history: History) -> bool:
         return SetFull(linearizable=True).check(history).valid != "invalid"
 
-    assert_agreement(SetFollower(linearizable=True), in_order, sets(steps, honest=honest))
+    assert_agreement(OnlineSetChecker(linearizable=True), in_order, sets(steps, honest=honest))
 
 
 @given(STEPS, st.booleans())
@@ -167,7 +167,7 @@ def test_of_other_sets_all_but_loss_is_followed_exactly(steps: Choices, honest: 
         verdict = SetFull().check(history)
         return not {one.details["kind"] for one in verdict.evidence} & {"unexpected", "duplicated"}
 
-    assert_agreement(SetFollower(), in_order, sets(steps, honest=honest))
+    assert_agreement(OnlineSetChecker(), in_order, sets(steps, honest=honest))
 
 
 @pytest.mark.parametrize(
@@ -189,9 +189,9 @@ def test_blocks_that_hide_one_another_are_remembered(script: str) -> None:
         type_, seen = ("invoke", None if f == "read" else value) if word[2] == "[" else ("ok", value)
         process = sorted({one[:2] for one in script.split()}).index(word[:2])
         ops.append(Op(at, at, type_, process, f, None, seen))  # type: ignore[arg-type]
-    violation = follow(RegisterFollower(), ops)
+    violation = follow(OnlineRegisterChecker(), ops)
     assert violation is not None and violation.event == len(ops) - 1
-    assert_agreement(RegisterFollower(), linearizable, ops)
+    assert_agreement(OnlineRegisterChecker(), linearizable, ops)
 
 
 def test_a_stale_read_is_found_as_it_ends(recorded: Recorded) -> None:
@@ -202,7 +202,7 @@ def test_a_stale_read_is_found_as_it_ends(recorded: Recorded) -> None:
         (3, 1, "ok", "read", None, "x", "n2"),
         (4, 1, "invoke", "read", None, "x", "n2"),
     )
-    violation = follow(RegisterFollower(), history.ops)
+    violation = follow(OnlineRegisterChecker(), history.ops)
     assert violation is not None
     assert (violation.event, violation.kind, violation.key) == (3, "stale read", "x")
     assert violation.summary == (
@@ -218,7 +218,7 @@ def test_a_write_that_fails_after_it_was_read_is_found_as_it_fails(recorded: Rec
         (2, 1, "ok", "read", 1),
         (3, 0, "fail", "write", 1),
     )
-    violation = follow(RegisterFollower(), history.ops)
+    violation = follow(OnlineRegisterChecker(), history.ops)
     assert violation is not None and (violation.event, violation.kind) == (3, "read of a failed write")
 
 
@@ -233,9 +233,9 @@ def test_a_crashed_write_may_be_seen_at_any_later_time_but_not_leave_again(recor
         (6, 1, "invoke", "read"),
         (7, 1, "ok", "read", 1),
     ]
-    assert follow(RegisterFollower(), recorded(*rows).ops) is None
+    assert follow(OnlineRegisterChecker(), recorded(*rows).ops) is None
     again = recorded(*rows, (8, 1, "invoke", "read"), (9, 1, "ok", "read", 2))
-    violation = follow(RegisterFollower(), again.ops)
+    violation = follow(OnlineRegisterChecker(), again.ops)
     assert violation is not None and violation.event == 9
 
 
@@ -250,14 +250,14 @@ def test_a_key_whose_value_is_written_twice_is_given_up_with_the_reason(recorded
         (6, 0, "invoke", "read", None, "y"),
         (7, 0, "ok", "read", 9, "y"),
     )
-    follower = RegisterFollower()
+    follower = OnlineRegisterChecker()
     violation = follow(follower, history.ops)
     assert follower.gave_up == "event 2 on key x: 1 is written again while it can still be read"
     assert violation is not None and violation.key == "y"
 
 
 def test_a_follower_remembers_no_more_than_can_still_matter() -> None:
-    follower = RegisterFollower()
+    follower = OnlineRegisterChecker()
     index = 0
     largest = 0
     for value in range(20_000):
@@ -285,10 +285,10 @@ def test_a_set_is_followed_to_the_first_read_that_lacks_what_was_known(recorded:
         (4, 1, "invoke", "read"),
         (5, 1, "ok", "read", []),
     )
-    violation = follow(SetFollower(linearizable=True), history.ops)
+    violation = follow(OnlineSetChecker(linearizable=True), history.ops)
     assert violation is not None and violation.event == 5
     assert "1 is missing, though it was known when the read began" in violation.summary
-    assert follow(SetFollower(), history.ops) is None
+    assert follow(OnlineSetChecker(), history.ops) is None
 
 
 def verdict_of(history: History) -> Verdict:

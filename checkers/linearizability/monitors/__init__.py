@@ -3,7 +3,7 @@
 Rules
 -----
 1. A monitor checks one object's history. It returns a violation, or None if the history is linearizable. If
-   it cannot decide, it raises Ambiguous with the parts that are left to the general search.
+   it cannot decide, it raises MonitorCannotDecide with the parts that are left to the general search.
 2. A monitor agrees with its model in `models`. Tests compare the two on small histories of every kind.
 3. Monitors handle crashed operations exactly. Each module's docstring explains how.
 4. The operations of a violation are sufficient: on their own, with those that were open at the end left open,
@@ -29,12 +29,28 @@ from splitbrain.checkers.linearizability.models import (
     Stack,
     UnorderedQueue,
 )
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Monitor, Rows, Violation
+from splitbrain.checkers.linearizability.monitors._calls import (
+    CallColumns,
+    Monitor,
+    MonitorCannotDecide,
+    Rows,
+    Violation,
+)
 
-__all__ = ["Ambiguous", "Calls", "Monitor", "Rows", "Violation", "monitor_of"]
+__all__ = [
+    "Ambiguous",
+    "CallColumns",
+    "Calls",
+    "Monitor",
+    "MonitorCannotDecide",
+    "Rows",
+    "Violation",
+    "find_monitor_for_model",
+    "monitor_of",
+]
 
 
-def monitor_of(model: Model) -> Monitor | None:
+def find_monitor_for_model(model: Model) -> Monitor | None:
     """Return the fast checking function for the model's data type, or None if it needs the general search."""
     # Imported here because these modules import Numba, which is slow.
     from splitbrain.checkers.linearizability.monitors import (
@@ -63,3 +79,9 @@ def monitor_of(model: Model) -> Monitor | None:
     # A subclass may behave differently, so it has no monitor. A custom initial state is also left to the
     # search.
     return monitors.get(type(model)) if model.initial == type(model).initial else None
+
+
+# Earlier names.
+monitor_of = find_monitor_for_model
+Ambiguous = MonitorCannotDecide
+Calls = CallColumns

@@ -19,7 +19,7 @@ Rows = NDArray[np.int64]
 """Positions in `History.operations`, ascending."""
 
 
-class Ambiguous(Exception):
+class MonitorCannotDecide(Exception):
     """Raised if the fast linearizability check for a data type cannot decide a history.
 
     The general search then checks `parts`, the groups of operations that are undecided, or the whole history
@@ -46,7 +46,7 @@ class Violation:
 
 
 @dataclass(frozen=True, slots=True)
-class Calls:
+class CallColumns:
     """The operations on one object, as columns in invocation order.
 
     This is the input of a monitor: a fast linearizability check for one data type.
@@ -64,7 +64,7 @@ class Calls:
     """A position after all events."""
 
     @classmethod
-    def from_history(cls, history: History, model: Model, rows: Rows) -> Calls:
+    def from_history(cls, history: History, model: Model, rows: Rows) -> CallColumns:
         operations = history.operations.take(rows)
         start, complete = operations.invoke.astype(np.int64), operations.complete.astype(np.int64)
         crashed = operations.outcome >= INFO
@@ -85,7 +85,7 @@ class Calls:
         crashed: NDArray[np.bool_] = self.finish == self.horizon
         return crashed
 
-    def mask_of_function(self, f: str) -> NDArray[np.bool_]:
+    def mask_operations_by_function(self, f: str) -> NDArray[np.bool_]:
         """Return a mask of the operations with the function `f`."""
         named = np.array([name == f for name in self.history.fs], np.bool_)
         return named[self.operations.f]
@@ -98,7 +98,7 @@ class Calls:
 
     def describe(self, at: int) -> str:
         """Describe the operation at this position for a message."""
-        return describe.describe(self.history, int(self.rows[at]))
+        return describe.describe_operation(self.history, int(self.rows[at]))
 
     def build_violation(self, kind: str, summary: str, positions: Iterable[int], stuck: int) -> Violation:
         """Build a `Violation` that shows the operations at `positions`, and blames the one at `stuck`."""
@@ -106,10 +106,11 @@ class Calls:
         return Violation(kind, summary, rows, int(self.rows[stuck]))
 
     # Earlier names.
-    are = mask_of_function
+    are = mask_operations_by_function
     of = from_history
     violation = build_violation
 
 
-Monitor = Callable[[Calls], Violation | None]
-"""A function that checks one object. Raises Ambiguous, or `models.ModelFailed` for a malformed operation."""
+Monitor = Callable[[CallColumns], Violation | None]
+"""A function that checks one object. Raises MonitorCannotDecide, or `models.ModelFailed` for a malformed
+operation."""

@@ -33,7 +33,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed, Queue
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 from splitbrain.harness.history import FAIL
 
@@ -49,7 +49,7 @@ SHOWN_MAX = 30
 
 
 @dataclass(frozen=True, slots=True)
-class Elements:
+class ElementLifetimes:
     """The elements of a queue or a stack, with the times at which each was added (put) and removed (taken).
 
     Each field is an array with one entry per element, in the order of the puts.
@@ -80,16 +80,16 @@ class Elements:
         """
         return self.put_finish < self.take_start
 
-    def select(self, which: NDArray[Any]) -> Elements:
-        return Elements(*(getattr(self, name)[which] for name in Elements.__slots__))
+    def select(self, which: NDArray[Any]) -> ElementLifetimes:
+        return ElementLifetimes(*(getattr(self, name)[which] for name in ElementLifetimes.__slots__))
 
 
 @dataclass(frozen=True, slots=True)
-class Container:
+class ContainerHistory:
     """The history of a queue, stack or priority queue, arranged by element."""
 
-    calls: Calls
-    elements: Elements
+    calls: CallColumns
+    elements: ElementLifetimes
     values: list[Any]
     """The value of each element."""
     empty: Positions
@@ -105,7 +105,7 @@ class Container:
         return self.calls.describe(int(self.elements.take[element]))
 
     def format_element(self, element: int) -> str:
-        return describe.value_text(self.values[element])
+        return describe.format_value_shortened(self.values[element])
 
     def find_insertions_and_removals(self, elements: Iterable[int]) -> list[int]:
         """Return the positions of the operations that added and removed these elements."""
@@ -147,31 +147,33 @@ class Container:
         return [int(at) for at in self.crashed[:begun]]
 
 
-def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Violation:
+def check_container_ignoring_order(
+    calls: CallColumns,
+) -> tuple[ContainerHistory, NDArray[np.bool_]] | Violation:
     """Run the checks that queues, stacks and priority queues share, which ignore the order of the elements.
 
     Return the first violation. If there is none, return the container and a mask of the moments at which it
-    may have been empty. Raises Ambiguous.
+    may have been empty. Raises MonitorCannotDecide.
     """
-    box = build_container(calls)
+    box = build_container_history(calls)
     if isinstance(box, Violation):
         return box
     allowed = find_possibly_empty_moments(box)
     return check_empty_results(box, allowed) or (box, allowed)
 
 
-def build_container(calls: Calls) -> Container | Violation:
+def build_container_history(calls: CallColumns) -> ContainerHistory | Violation:
     """Arrange the operations on a queue or stack by element, pairing each removal with its insertion.
 
     Return a violation instead if an element was returned without being inserted, before it was inserted, or
-    too often. Raises Ambiguous if an element was inserted twice, or if a peek saw an element.
+    too often. Raises MonitorCannotDecide if an element was inserted twice, or if a peek saw an element.
     """
     model = calls.model
     assert isinstance(model, Queue)
-    puts = np.flatnonzero(calls.mask_of_function(model.puts))
-    takes = calls.mask_of_function(model.takes)
+    puts = np.flatnonzero(calls.mask_operations_by_function(model.puts))
+    takes = calls.mask_operations_by_function(model.takes)
     crashed = np.flatnonzero(takes & calls.crashed)
-    others = np.flatnonzero(~calls.mask_of_function(model.puts) & ~calls.crashed)
+    others = np.flatnonzero(~calls.mask_operations_by_function(model.puts) & ~calls.crashed)
     arguments, results = calls.arguments(puts), calls.results(others)
     if None in arguments:
         raise ModelFailed(f"{model.puts} null: null is what an empty container gives")
@@ -185,9 +187,9 @@ def build_container(calls: Calls) -> Container | Violation:
     if wrong is not None:
         return wrong
     if not takes[taken].all():
-        raise Ambiguous("peeks see elements; only the search knows them")
+        raise MonitorCannotDecide("peeks see elements; only the search knows them")
     if (np.bincount(put_id, minlength=count) > 1).any():
-        raise Ambiguous("an element was put in more than once")
+        raise MonitorCannotDecide("an element was put in more than once")
 
     take_of = np.full(count, -1, np.int64)
     take_of[taken_id] = taken
@@ -196,11 +198,11 @@ def build_container(calls: Calls) -> Container | Violation:
     take_start = np.where(take >= 0, calls.start[take], calls.horizon)
     take_finish = np.where(take >= 0, calls.finish[take], NEVER)
     put_finish = np.where(put_finish == calls.horizon, np.minimum(take_finish, calls.horizon), put_finish)
-    elements = Elements(puts, take, put_start, put_finish, take_start, take_finish)
+    elements = ElementLifetimes(puts, take, put_start, put_finish, take_start, take_finish)
     matters = (take >= 0) | (put_finish < calls.horizon)
     elements, values = elements.select(matters), list(compress(arguments, matters.tolist()))
     early = np.flatnonzero(elements.take_finish < elements.put_start)
-    made = Container(calls, elements, values, others[~found], crashed, calls.start[crashed])
+    made = ContainerHistory(calls, elements, values, others[~found], crashed, calls.start[crashed])
     if len(early):
         one = int(early[0])
         return calls.build_violation(
@@ -213,7 +215,7 @@ def build_container(calls: Calls) -> Container | Violation:
 
 
 def _check_returned_elements_were_inserted(
-    calls: Calls,
+    calls: CallColumns,
     puts: Positions,
     put_id: NDArray[np.int64],
     taken: Positions,
@@ -233,7 +235,7 @@ def _check_returned_elements_were_inserted(
     if len(phantom):
         at = int(taken[phantom[0]])
         element = calls.results(np.array([at]))[0]
-        why = f"no client put in {describe.value_text(element)}"
+        why = f"no client put in {describe.format_value_shortened(element)}"
         history = calls.history
         failed = np.flatnonzero(
             (history.operations.outcome == FAIL)
@@ -243,7 +245,7 @@ def _check_returned_elements_were_inserted(
         tried = history.arguments(history.operations.take(failed))
         for row, argument in zip(failed.tolist(), tried, strict=True):
             if argument == element:
-                why = f"it had been refused: {describe.describe(history, row)}"
+                why = f"it had been refused: {describe.describe_operation(history, row)}"
         return calls.build_violation("From nowhere", f"{calls.describe(at)}, but {why}.", [at], at)
     demand = np.bincount(taken_id[takes], minlength=count)
     if (demand > supply).any():
@@ -256,7 +258,7 @@ def _check_returned_elements_were_inserted(
     return None
 
 
-def find_possibly_empty_moments(box: Container) -> NDArray[np.bool_]:
+def find_possibly_empty_moments(box: ContainerHistory) -> NDArray[np.bool_]:
     """Return, for each interval between two consecutive events, whether the container can be empty in it."""
     elements, horizon = box.elements, box.calls.horizon
     inside = elements.select(elements.certainly_present & ~elements.missing)
@@ -290,7 +292,7 @@ def find_earliest_empty_moments(allowed: NDArray[np.bool_], start: Moments, fini
     return np.where(first < finish, first, -1)
 
 
-def check_empty_results(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
+def check_empty_results(box: ContainerHistory, allowed: NDArray[np.bool_]) -> Violation | None:
     """Return a violation if an operation found the container empty when it cannot have been.
 
     `allowed` is a mask of the moments at which the container may have been empty.
@@ -310,7 +312,7 @@ def check_empty_results(box: Container, allowed: NDArray[np.bool_]) -> Violation
 
 
 def find_elements_proving_non_empty(
-    box: Container, which: NDArray[np.int64], begin: int, end: int
+    box: ContainerHistory, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
     """Select a few elements which prove that the container was never empty from the event `begin` to `end`.
 
@@ -332,7 +334,7 @@ def find_elements_proving_non_empty(
 
 
 def find_fewest_elements_covering_period(
-    elements: Elements, begin: int, end: int
+    elements: ElementLifetimes, begin: int, end: int
 ) -> tuple[list[int], list[int]]:
     """Select the fewest elements whose times in the container cover the period from `begin` to `end`.
 
@@ -358,7 +360,7 @@ def find_fewest_elements_covering_period(
 
 
 def shrink_counterexample_elements(
-    box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
+    box: ContainerHistory, elements: list[int], kept: list[int], wrong: Callable[[CallColumns], bool]
 ) -> list[int]:
     """Shrink a counterexample by dropping some of its `elements`, and return the elements that remain.
 
@@ -374,7 +376,7 @@ def shrink_counterexample_elements(
         while at < len(elements) and time.monotonic() < deadline:
             fewer = elements[:at] + elements[at + size :]
             rows = calls.rows[sorted({*box.find_insertions_and_removals(fewer), *kept})]
-            if fewer and wrong(Calls.from_history(calls.history, calls.model, rows)):
+            if fewer and wrong(CallColumns.from_history(calls.history, calls.model, rows)):
                 elements = fewer
             else:
                 at += size

@@ -25,8 +25,8 @@ def build_evidence(history: History, model: Model, violation: Violation, key: in
         key=key,
         details={
             "kind": violation.kind,
-            "stuck": describe.describe(history, violation.stuck),
-            "operations": [describe.describe(history, row) for row in shown],
+            "stuck": describe.describe_operation(history, violation.stuck),
+            "operations": [describe.describe_operation(history, row) for row in shown],
             "operations not shown": len(violation.rows) - len(shown),
             **({} if drawn is None else {"picture": drawn}),
         },

@@ -95,18 +95,18 @@ def check_bounded_counters(
             if chosen < 0:
                 spare[helper, one] -= 1
             else:
-                _remove_from_open_list(chosen, first_open[helper], one, following, preceding)
+                _unlink_in_progress_operation(chosen, first_open[helper], one, following, preceding)
                 done[chosen] = True
-            _change_count(helper, one, held, left, capacity, event)
+            _increment_or_decrement_counter(helper, one, held, left, capacity, event)
         if side <= DOWN:
-            _remove_from_open_list(op, first_open[side], one, following, preceding)
-            _change_count(side, one, held, left, capacity, event)
+            _unlink_in_progress_operation(op, first_open[side], one, following, preceding)
+            _increment_or_decrement_counter(side, one, held, left, capacity, event)
         done[op] = True
     return -1
 
 
 @njit(cache=True, nogil=True)
-def _change_count(
+def _increment_or_decrement_counter(
     side: int, one: int, held: NDArray[np.int64], left: NDArray[np.int64], capacity: int, event: int
 ) -> None:
     if side == UP:
@@ -120,7 +120,7 @@ def _change_count(
 
 
 @njit(cache=True, nogil=True)
-def _remove_from_open_list(
+def _unlink_in_progress_operation(
     op: int,
     first_open: NDArray[np.int64],
     one: int,

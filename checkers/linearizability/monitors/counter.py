@@ -25,33 +25,34 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.harness.kernels.cache import njit
 
 SHOWN_MAX = 30
 """The maximum number of adds that evidence lists. If there are more, they are only counted."""
 
 
-def check_counter(calls: Calls) -> Violation | None:
+def check_counter(calls: CallColumns) -> Violation | None:
     """Return a violation if a counter's history is not linearizable, and otherwise None.
 
-    Raises Ambiguous if only the general search can decide, for example if the adds have different amounts.
+    Raises MonitorCannotDecide if only the general search can decide, for example if the adds have different
+    amounts.
     """
-    are_adds = calls.mask_of_function("add")
+    are_adds = calls.mask_operations_by_function("add")
     adds, reads = np.flatnonzero(are_adds), np.flatnonzero(~are_adds)
     amounts, counts = calls.arguments(adds), calls.results(reads)
     numbers = {type(number) for number in (*amounts, *counts)}
     if not numbers <= {int, float}:
         raise ModelFailed("a counter counts numbers, and nothing else")
     if numbers != {int} or sum(map(abs, amounts)) + max(map(abs, counts), default=0) >= 1 << 62:
-        raise Ambiguous("fractions, or very large numbers")
+        raise MonitorCannotDecide("fractions, or very large numbers")
     wrong = _check_read_bounds(calls, adds, np.array(amounts, np.int64), reads, np.array(counts, np.int64))
     if wrong is not None:
         return wrong
     if not amounts:
         return None
     if len(set(amounts)) > 1 or amounts[0] == 0:
-        raise Ambiguous("adds of different amounts")
+        raise MonitorCannotDecide("adds of different amounts")
     goal = np.full(len(calls), -1, np.int64)
     goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
     stuck, higher = find_first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
@@ -59,7 +60,7 @@ def check_counter(calls: Calls) -> Violation | None:
 
 
 def _check_read_bounds(
-    calls: Calls,
+    calls: CallColumns,
     adds: NDArray[np.int64],
     amounts: NDArray[np.int64],
     reads: NDArray[np.int64],
@@ -101,7 +102,7 @@ def _select_adds_to_show(adds: NDArray[np.int64]) -> list[int]:
 
 
 def _build_impossible_read_violation(
-    calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
+    calls: CallColumns, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
     """Build the violation for the counter read `stuck`, whose value is impossible.
 

@@ -20,17 +20,17 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Lock, ModelFailed
-from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
 from splitbrain.harness.kernels.cache import njit
 
 NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
 
 
-def check_lock(calls: Calls) -> Violation | None:
+def check_lock(calls: CallColumns) -> Violation | None:
     """Return a violation in a lock's history, or None."""
     model = calls.model
     assert isinstance(model, Lock)
-    acquires = calls.mask_of_function("acquire")
+    acquires = calls.mask_operations_by_function("acquire")
     _, process = np.unique(calls.operations.process, return_inverse=True)
     found, at, other, hold_of, holds = group_into_ownership_periods(
         acquires, process, calls.crashed, model.reentrant
@@ -50,7 +50,7 @@ def check_lock(calls: Calls) -> Violation | None:
     return _check_fencing_tokens(calls, holds, hold_of, order) if model.fenced else None
 
 
-def _build_overlap_violation(calls: Calls, one: list[int], other: list[int]) -> Violation:
+def _build_overlap_violation(calls: CallColumns, one: list[int], other: list[int]) -> Violation:
     text = f"{calls.describe(other[0])}, but the lock was held: {calls.describe(one[0])}"
     text += ", and never released" if one[1] < 0 else f", until {calls.describe(one[1])}"
     shown = [at for at in (*one, *other) if at >= 0]
@@ -58,7 +58,7 @@ def _build_overlap_violation(calls: Calls, one: list[int], other: list[int]) -> 
 
 
 def _check_fencing_tokens(
-    calls: Calls, holds: NDArray[np.int64], hold_of: NDArray[np.int64], order: NDArray[np.int64]
+    calls: CallColumns, holds: NDArray[np.int64], hold_of: NDArray[np.int64], order: NDArray[np.int64]
 ) -> Violation | None:
     """Return a violation if the lock's fencing tokens are wrong.
 

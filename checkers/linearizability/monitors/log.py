@@ -26,17 +26,18 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 
 Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]
 
 
-def check_log(calls: Calls) -> Violation | None:
+def check_log(calls: CallColumns) -> Violation | None:
     """Return a violation if an append-only log's history is not linearizable, and otherwise None.
 
-    Raises Ambiguous if only the general search can decide, for example if an append reports no offset.
+    Raises MonitorCannotDecide if only the general search can decide, for example if an append reports no
+    offset.
     """
     records = _assign_appends_to_offsets(calls)
     if isinstance(records, Violation):
@@ -48,7 +49,7 @@ def check_log(calls: Calls) -> Violation | None:
 class _LogRecords:
     """The history of a log, arranged by offset."""
 
-    calls: Calls
+    calls: CallColumns
     append: Positions
     """The append at each offset."""
     seen: Positions
@@ -61,17 +62,17 @@ class _LogRecords:
     """For each of `unseen`, the offset of the append that it precedes."""
 
 
-def _assign_appends_to_offsets(calls: Calls) -> _LogRecords | Violation:
+def _assign_appends_to_offsets(calls: CallColumns) -> _LogRecords | Violation:
     """Work out which append wrote each offset of the log.
 
-    Return a violation if no assignment fits the operations' results. Raises Ambiguous if the results are not
-    enough to determine the assignment.
+    Return a violation if no assignment fits the operations' results. Raises MonitorCannotDecide if the
+    results are not enough to determine the assignment.
     """
-    appends = calls.mask_of_function("append")
+    appends = calls.mask_operations_by_function("append")
     text = np.flatnonzero(appends & ~calls.crashed)
     reads, tails = (
-        np.flatnonzero(calls.mask_of_function("read")),
-        np.flatnonzero(calls.mask_of_function("tail")),
+        np.flatnonzero(calls.mask_operations_by_function("read")),
+        np.flatnonzero(calls.mask_operations_by_function("tail")),
     )
     offsets = _offsets_to_array(calls.results(text), "append gives", optional=True)
     places = _offsets_to_array(calls.arguments(reads), "read takes")
@@ -95,7 +96,7 @@ def _assign_appends_to_offsets(calls: Calls) -> _LogRecords | Violation:
         summary = f"{calls.describe(one)}, and {calls.describe(other)}: two records at one offset."
         return calls.build_violation("Offset given twice", summary, [one, other], other)
     if (offsets < 0).any():
-        raise Ambiguous("appends that tell no offset")
+        raise MonitorCannotDecide("appends that tell no offset")
     wrong = _assign_crashed_appends_to_offsets(
         calls, append, reads[found], places[found], np.flatnonzero(appends)
     )
@@ -127,15 +128,15 @@ def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> N
 
 
 def _assign_crashed_appends_to_offsets(
-    calls: Calls, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
+    calls: CallColumns, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
 ) -> Violation | None:
     """Give each crashed append whose record was read the offset at which it was read.
 
     `append` maps each offset to its append, or to -1, and is updated. `reads` are the reads that found a
     record, `places` are their offsets, and `appends` are all the appends.
 
-    Return a violation if a read shows a record that cannot be at its offset. Raises Ambiguous if several
-    crashed appends have the record that was read.
+    Return a violation if a read shows a record that cannot be at its offset. Raises MonitorCannotDecide if
+    several crashed appends have the record that was read.
     """
     codes = assign_value_ids(calls.arguments(appends) + calls.results(reads))
     code_of = np.full(len(calls), -1, np.int64)
@@ -152,7 +153,7 @@ def _assign_crashed_appends_to_offsets(
                 summary = f"{calls.describe(at)}, but no client appended that record at that offset."
                 return calls.build_violation("From nowhere", summary, [at], at)
             if len(same) > 1:
-                raise Ambiguous("crashed appends of equal records")
+                raise MonitorCannotDecide("crashed appends of equal records")
             append[offset], witness[offset] = same[0], at
     chosen = np.array(list(witness), np.int64)
     twice = np.flatnonzero(np.bincount(append[chosen], minlength=1) > 1)

@@ -29,24 +29,25 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
-    Container,
-    Elements,
+    ContainerHistory,
+    ElementLifetimes,
     Moments,
-    check_container,
+    check_container_ignoring_order,
     find_earliest_empty_moments,
     find_elements_proving_non_empty,
 )
 from splitbrain.harness.kernels.cache import njit
 
 
-def check_priority_queue(calls: Calls) -> Violation | None:
+def check_priority_queue(calls: CallColumns) -> Violation | None:
     """Return a violation if a priority queue's history is not linearizable, and otherwise None.
 
-    Raises Ambiguous if only the general search can decide, for example if an element was inserted twice.
+    Raises MonitorCannotDecide if only the general search can decide, for example if an element was inserted
+    twice.
     """
-    checked = check_container(calls)
+    checked = check_container_ignoring_order(calls)
     if isinstance(checked, Violation):
         return checked
     box, allowed = checked
@@ -74,7 +75,9 @@ def _argsort_values(values: list[Any]) -> NDArray[np.int64]:
     return np.array(sorted(range(len(values)), key=values.__getitem__), np.int64)
 
 
-def _compute_earliest_removal_times(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
+def _compute_earliest_removal_times(
+    box: ContainerHistory, elements: ElementLifetimes, order: NDArray[np.int64]
+) -> Moments:
     earliest = np.maximum(elements.put_start, elements.take_start)
     return compute_earliest_removal_moments(
         order, elements.put_finish, elements.take_start, earliest, elements.take_finish,
@@ -82,7 +85,7 @@ def _compute_earliest_removal_times(box: Container, elements: Elements, order: N
     )  # fmt: skip
 
 
-def _build_order_violation(box: Container, order: NDArray[np.int64], element: int) -> Violation:
+def _build_order_violation(box: ContainerHistory, order: NDArray[np.int64], element: int) -> Violation:
     elements = box.elements
     lesser = order[: int(np.flatnonzero(order == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
@@ -97,12 +100,12 @@ def _build_order_violation(box: Container, order: NDArray[np.int64], element: in
 
 
 def _match_crashed_removals_to_missing_elements(
-    box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
+    box: ContainerHistory, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
 ) -> None:
     """Check that removals of unknown outcome can account for the inserted elements that were never returned.
 
-    The earliest such removals are paired with the elements that must leave first. Raises Ambiguous if that
-    pairing is not linearizable, because no other pairing is tried.
+    The earliest such removals are paired with the elements that must leave first. Raises MonitorCannotDecide
+    if that pairing is not linearizable, because no other pairing is tried.
 
     `order` sorts the elements by value, and `moment` has the earliest time at which each returned element can
     have been removed. `allowed` is a mask of the moments at which the queue may have been empty.
@@ -116,7 +119,7 @@ def _match_crashed_removals_to_missing_elements(
     urgent = urgent[np.argsort(deadline[urgent], kind="stable")]
     doubt = "the missing elements may have left in several ways"
     if len(urgent) > len(box.crashed) or (box.crashed_start[: len(urgent)] > deadline[urgent]).any():
-        raise Ambiguous(doubt)
+        raise MonitorCannotDecide(doubt)
     left = elements.take_start.copy()
     left[urgent] = box.crashed_start[: len(urgent)]
     explained = replace(elements, take_start=left)
@@ -124,7 +127,7 @@ def _match_crashed_removals_to_missing_elements(
         _compute_earliest_removal_times(replace(box, crashed_start=box.crashed_start[:0]), explained, order)
         < 0
     ).any():
-        raise Ambiguous(doubt)
+        raise MonitorCannotDecide(doubt)
 
 
 @njit(cache=True, nogil=True)
@@ -165,7 +168,7 @@ def compute_earliest_removal_moments(
             last = min(take_finish[element], horizon)
             at = earliest[element]
             while at < last:
-                at = _find_root(following, at)
+                at = _find_union_find_root(following, at)
                 missing, node = 0, at + 1
                 while node > 0 and at < last:
                     missing += counts[node]
@@ -178,14 +181,14 @@ def compute_earliest_removal_moments(
                 at = enough
             moment[element] = at if at < last else -1
         while begin < end:
-            begin = _find_root(following, begin)
+            begin = _find_union_find_root(following, begin)
             if begin < end:
                 following[begin] = begin + 1
     return moment
 
 
 @njit(cache=True, nogil=True)
-def _find_root(following: Moments, at: int) -> int:
+def _find_union_find_root(following: Moments, at: int) -> int:
     """Return the root of `at` in the union-find array `following`."""
     while following[at] != at:
         following[at] = following[following[at]]
@@ -225,7 +228,7 @@ def compute_removal_deadlines(
     found = np.full(len(order), horizon, np.int64)
     for element in order:
         if missing[element]:
-            found[element] = _find_root(following, put_finish[element])
+            found[element] = _find_union_find_root(following, put_finish[element])
         else:
             at = moment[element]
             events[at] -= 1

@@ -30,30 +30,31 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import UnorderedQueue
-from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
-    Container,
+    ContainerHistory,
     Moments,
-    build_container,
+    build_container_history,
     check_empty_results,
     find_possibly_empty_moments,
 )
 from splitbrain.harness.kernels.cache import njit
 
 
-def check_queue(calls: Calls) -> Violation | None:
+def check_queue(calls: CallColumns) -> Violation | None:
     """Return a violation if a queue's history is not linearizable, and otherwise None.
 
-    Raises Ambiguous if only the general search can decide, for example if an element was enqueued twice.
+    Raises MonitorCannotDecide if only the general search can decide, for example if an element was enqueued
+    twice.
     """
-    box = build_container(calls)
+    box = build_container_history(calls)
     if isinstance(box, Violation):
         return box
     wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(box)
     return wrong or check_empty_results(box, find_possibly_empty_moments(box))
 
 
-def _check_fifo_order(box: Container) -> Violation | None:
+def _check_fifo_order(box: ContainerHistory) -> Violation | None:
     elements = box.elements
     takers = np.searchsorted(box.crashed_start, elements.take_finish)
     first, second = find_overtaken_element(

@@ -12,15 +12,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Semaphore
-from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, check_bounded_counters
 
 
-def check_semaphore(calls: Calls) -> Violation | None:
+def check_semaphore(calls: CallColumns) -> Violation | None:
     """Return a violation in a semaphore's history, or None."""
     model = calls.model
     assert isinstance(model, Semaphore)
-    kind = np.where(calls.mask_of_function("acquire"), UP, DOWN).astype(np.int8)
+    kind = np.where(calls.mask_operations_by_function("acquire"), UP, DOWN).astype(np.int8)
     owners = np.zeros(len(calls), np.int64)
     stuck = check_bounded_counters(kind, owners, calls.start, calls.finish, 1, model.permits, calls.horizon)
     if stuck < 0:
@@ -41,7 +41,7 @@ def check_semaphore(calls: Calls) -> Violation | None:
 
 
 def _find_operations_exceeding_permits(
-    calls: Calls, kind: NDArray[np.int8], stuck: int, permits: int
+    calls: CallColumns, kind: NDArray[np.int8], stuck: int, permits: int
 ) -> tuple[list[int], list[int]]:
     """Find the operations that show why `stuck`, an acquire or a release of a semaphore, is illegal.
 

@@ -37,7 +37,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._switches import (
     DOWN,
     SEES_DOWN,
@@ -57,18 +57,18 @@ KINDS = ("Added twice", "Removed twice", "Seen, but not there", "Not seen, but t
 """The name of a violation, indexed by the kind of the stuck operation."""
 
 
-def check_set(calls: Calls) -> Violation | None:
+def check_set(calls: CallColumns) -> Violation | None:
     """Return a violation if a set's history is not linearizable, and otherwise None.
 
-    Raises Ambiguous if only the general search can decide, for example if the history has both removes and
-    reads of the whole set.
+    Raises MonitorCannotDecide if only the general search can decide, for example if the history has both
+    removes and reads of the whole set.
     """
-    reads = np.flatnonzero(calls.mask_of_function("read"))
+    reads = np.flatnonzero(calls.mask_operations_by_function("read"))
     if not len(reads):
         return _check_each_element_separately(calls)
-    adds = np.flatnonzero(calls.mask_of_function("add"))
+    adds = np.flatnonzero(calls.mask_operations_by_function("add"))
     if len(reads) + len(adds) < len(calls) or any(type(returned) is bool for returned in calls.results(adds)):
-        raise Ambiguous("reads of the whole set, and more than adds")
+        raise MonitorCannotDecide("reads of the whole set, and more than adds")
     return _check_whole_set_reads(calls, adds, reads)
 
 
@@ -119,10 +119,10 @@ class _ElementOperations:
         return int(others[stuck]) if stuck >= 0 else -1, unclear
 
 
-def _check_each_element_separately(calls: Calls) -> Violation | None:
+def _check_each_element_separately(calls: CallColumns) -> Violation | None:
     everything = np.arange(len(calls))
     element = assign_value_ids(calls.arguments(everything))
-    adds, contains = calls.mask_of_function("add"), calls.mask_of_function("contains")
+    adds, contains = calls.mask_operations_by_function("add"), calls.mask_operations_by_function("contains")
     text = np.array([-1 if type(one) is not bool else int(one) for one in calls.results(everything)])
     text[calls.crashed] = -1
     if (text[contains] < 0).any():
@@ -138,11 +138,11 @@ def _check_each_element_separately(calls: Calls) -> Violation | None:
         order = np.argsort(element, kind="stable")
         parts = np.split(order, np.cumsum(np.bincount(element))[:-1])
         left = [calls.rows[part] for part, open_ in zip(parts, unclear, strict=True) if open_]
-        raise Ambiguous("elements that were blindly added or removed several times", left)
+        raise MonitorCannotDecide("elements that were blindly added or removed several times", left)
     return None
 
 
-def _build_element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -> Violation:
+def _build_element_violation(calls: CallColumns, presence: _ElementOperations, stuck: int) -> Violation:
     """Build the violation for the set operation `stuck`, which cannot be linearized.
 
     The violation shows the operations in `presence` that act on the same element. Operations that only
@@ -233,7 +233,7 @@ def find_unlinearizable_set_operation(
 # --- By whole reads ------------------------------------------------------------------------------------
 
 
-def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | None:
+def _check_whole_set_reads(calls: CallColumns, adds: Positions, reads: Positions) -> Violation | None:
     views: list[list[Any]] = [list(view or ()) for view in calls.results(reads)]
     sizes = np.array([len(view) for view in views], np.int64)
     ids = assign_value_ids(calls.arguments(adds) + [element for view in views for element in view])
@@ -280,14 +280,14 @@ def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> V
     return _build_order_violation(calls, one, cause, reads[np.argmax(level_of_read == cause_turn // 2)])
 
 
-def _build_order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation:
+def _build_order_violation(calls: CallColumns, one: int, cause: int, read: int) -> Violation:
     """Build the violation for two set operations whose real-time order contradicts their results.
 
     Operation `one` completed before `cause` began, but the results require `cause` to come first. If both are
     adds, `read` is the read that proves this.
     """
     text = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}"
-    first_is_add, cause_is_add = calls.mask_of_function("add")[[one, cause]].tolist()
+    first_is_add, cause_is_add = calls.mask_operations_by_function("add")[[one, cause]].tolist()
     if first_is_add and cause_is_add:
         text += f", but {calls.describe(read)}, which has the later element but not the earlier"
         return calls.build_violation("Lost element", f"{text}.", [one, cause, read], read)
@@ -301,7 +301,7 @@ def _build_order_violation(calls: Calls, one: int, cause: int, read: int) -> Vio
 
 
 def _check_unknown_and_duplicate_elements(
-    calls: Calls,
+    calls: CallColumns,
     reads: Positions,
     added: NDArray[np.int64],
     shown: NDArray[np.int64],
@@ -317,7 +317,7 @@ def _check_unknown_and_duplicate_elements(
     if len(strange):
         at = int(reads[reader[strange[0]]])
         element = [one for view in calls.results(reads) for one in view or ()][strange[0]]
-        summary = f"{calls.describe(at)}, but no client added {describe.value_text(element)}."
+        summary = f"{calls.describe(at)}, but no client added {describe.format_value_shortened(element)}."
         return calls.build_violation("From nowhere", summary, [at], at)
     order = np.lexsort((shown, reader))
     twice = np.flatnonzero((np.diff(shown[order]) == 0) & (np.diff(reader[order]) == 0))
@@ -330,7 +330,7 @@ def _check_unknown_and_duplicate_elements(
 
 
 def _build_incomparable_reads_violation(
-    calls: Calls,
+    calls: CallColumns,
     reads: Positions,
     shown: NDArray[np.int64],
     reader: NDArray[np.int64],

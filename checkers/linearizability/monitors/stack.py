@@ -33,15 +33,15 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
     NEVER,
     SHOWN_MAX,
-    Container,
-    Elements,
+    ContainerHistory,
+    ElementLifetimes,
     Moments,
-    build_container,
-    check_container,
+    build_container_history,
+    check_container_ignoring_order,
     check_empty_results,
     find_earliest_empty_moments,
     find_fewest_elements_covering_period,
@@ -61,28 +61,29 @@ from splitbrain.checkers.linearizability.monitors._trees import (
 from splitbrain.harness.kernels.cache import njit
 
 
-def check_stack(calls: Calls) -> Violation | None:
+def check_stack(calls: CallColumns) -> Violation | None:
     """Return a violation if a stack's history is not linearizable, and otherwise None.
 
-    Raises Ambiguous if only the general search can decide, for example if an element was pushed twice.
+    Raises MonitorCannotDecide if only the general search can decide, for example if an element was pushed
+    twice.
     """
-    checked = check_container(calls)
+    checked = check_container_ignoring_order(calls)
     if isinstance(checked, Violation):
         return checked
     box, allowed = checked
     nest = _LifoCheckResult.from_container(box)
     if nest.stuck >= 0:
-        return _build_no_bottom_element_violation(box, nest)
+        return _build_lifo_violation(box, nest)
     if not len(nest.late):
         return None
     return _check_missing_elements(box, nest) or _match_crashed_pops_to_missing_elements(box, nest, allowed)
 
 
-def _is_certainly_non_linearizable(calls: Calls) -> bool:
+def _is_certainly_non_linearizable(calls: CallColumns) -> bool:
     """Return whether the history is certainly not linearizable, without building an explanation."""
     try:
-        box = build_container(calls)
-    except Ambiguous:
+        box = build_container_history(calls)
+    except MonitorCannotDecide:
         return False
     if isinstance(box, Violation) or check_empty_results(box, find_possibly_empty_moments(box)) is not None:
         return True
@@ -100,7 +101,7 @@ class _LifoCheckResult:
     "stretch".
     """
 
-    elements: Elements
+    elements: ElementLifetimes
     which: NDArray[np.int64]
     """The elements that take part, sorted by the finish of their pushes."""
     removed: NDArray[np.int64]
@@ -119,7 +120,7 @@ class _LifoCheckResult:
     """For each missing element, the turn whose stretch sets its deadline, or -1."""
 
     @classmethod
-    def from_container(cls, box: Container) -> _LifoCheckResult:
+    def from_container(cls, box: ContainerHistory) -> _LifoCheckResult:
         """Check the LIFO order of the elements that were certainly on the stack at some time.
 
         The push of such an element finished before its pop began. If any pop crashed, the elements that no
@@ -131,13 +132,13 @@ class _LifoCheckResult:
         )
 
     @classmethod
-    def from_elements(cls, elements: Elements, certain: NDArray[np.bool_]) -> _LifoCheckResult:
+    def from_elements(cls, elements: ElementLifetimes, certain: NDArray[np.bool_]) -> _LifoCheckResult:
         which = np.flatnonzero(certain)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
         late = np.flatnonzero(elements.missing & ~certain)
         late = late[np.argsort(elements.put_finish[late], kind="stable")]
         mine = elements.select(which)
-        removed, first, last, stuck, deadline, reason = remove_bottom_elements(
+        removed, first, last, stuck, deadline, reason = check_lifo_order(
             mine.put_start, mine.put_finish, mine.take_start, mine.take_finish,
             np.argsort(np.concatenate([mine.put_finish, mine.take_start]), kind="stable"),
             elements.put_start[late], elements.put_finish[late], NEVER,
@@ -157,7 +158,7 @@ class _LifoCheckResult:
         return [int(one) for one in there[chosen]]
 
 
-def _build_no_bottom_element_violation(box: Container, nest: _LifoCheckResult) -> Violation:
+def _build_lifo_violation(box: ContainerHistory, nest: _LifoCheckResult) -> Violation:
     """Build the violation for a period in which no element stayed at the bottom of a non-empty stack.
 
     `nest` is the result of the LIFO check that found the period.
@@ -189,13 +190,13 @@ def _build_no_bottom_element_violation(box: Container, nest: _LifoCheckResult) -
     return box.calls.build_violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
 
 
-def _describe_late_or_missing_pop(box: Container, element: int) -> str:
+def _describe_late_or_missing_pop(box: ContainerHistory, element: int) -> str:
     if box.elements.take[element] < 0:
         return "no client popped it"
     return f"it was popped only later: {box.describe_removal(element)}"
 
 
-def _find_lost_elements(box: Container, nest: _LifoCheckResult) -> NDArray[np.int64]:
+def _find_lost_elements(box: ContainerHistory, nest: _LifoCheckResult) -> NDArray[np.int64]:
     """Return the elements that vanished from the stack, if the crashed pops are too few to have removed them.
 
     `nest.late` lists the elements that no pop returned, and the result has indices into that list. They are
@@ -208,7 +209,7 @@ def _find_lost_elements(box: Container, nest: _LifoCheckResult) -> NDArray[np.in
     return urgent[: short[0] + 1] if len(short) else urgent[:0]
 
 
-def _check_missing_elements(box: Container, nest: _LifoCheckResult) -> Violation | None:
+def _check_missing_elements(box: ContainerHistory, nest: _LifoCheckResult) -> Violation | None:
     """Return a violation if more elements vanished from the stack than crashed pops can have removed."""
     elements = box.elements
     urgent = _find_lost_elements(box, nest)
@@ -230,12 +231,12 @@ def _check_missing_elements(box: Container, nest: _LifoCheckResult) -> Violation
 
 
 def _match_crashed_pops_to_missing_elements(
-    box: Container, nest: _LifoCheckResult, allowed: NDArray[np.bool_]
+    box: ContainerHistory, nest: _LifoCheckResult, allowed: NDArray[np.bool_]
 ) -> Violation | None:
     """Check that pops of unknown outcome can have removed the elements that were pushed but never returned.
 
     The earliest such pops are paired with the elements that must leave first. Return None if that pairing is
-    linearizable. Otherwise raise Ambiguous, because no other pairing is tried.
+    linearizable. Otherwise raise MonitorCannotDecide, because no other pairing is tried.
 
     `box` is the stack's history, and `nest` has the elements with their deadlines for leaving. `allowed` is a
     mask of the moments at which the stack may have been empty.
@@ -249,17 +250,17 @@ def _match_crashed_pops_to_missing_elements(
     given = box.crashed_start[: len(urgent)]
     doubt = "the missing elements may have left in several ways"
     if (deadline[urgent[len(given) :]] < NEVER).any() or (given >= deadline[urgent[: len(given)]]).any():
-        raise Ambiguous(doubt)
+        raise MonitorCannotDecide(doubt)
     left = elements.take_start.copy()
     left[nest.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
     if _LifoCheckResult.from_elements(explained, explained.certainly_present).stuck >= 0:
-        raise Ambiguous(doubt)
+        raise MonitorCannotDecide(doubt)
     return None
 
 
 @njit(cache=True, nogil=True)
-def remove_bottom_elements(
+def check_lifo_order(
     put_start: Moments,
     put_finish: Moments,
     take_start: Moments,
@@ -394,5 +395,5 @@ def _set_pop_deadlines(
 
 
 # Earlier names.
-unnest = remove_bottom_elements
+unnest = check_lifo_order
 monitor = check_stack

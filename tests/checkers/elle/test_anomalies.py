@@ -116,7 +116,7 @@ def test_every_anomaly_that_can_be_found_is_among_the_cases() -> None:
     from splitbrain.checkers.elle import _findings, cycles
 
     every = {*_findings.NAMES} | {
-        cycles.anomaly_name(family, level) for family in cycles.FAMILIES for level in range(3)
+        cycles.format_cycle_anomaly_name(family, level) for family in cycles.FAMILIES for level in range(3)
     }
     left = every - {case[0] for case in CASES}
     assert left == {"G-nonadjacent-item-process", "G-nonadjacent-item-realtime"}

@@ -64,7 +64,7 @@ def test_models_have_the_names_that_others_give_them() -> None:
 
 @pytest.mark.parametrize("models", [("serialisable",), ("PL-4",)])
 def test_a_name_that_is_none_is_refused_with_those_there_are(models: tuple[str, ...]) -> None:
-    with pytest.raises(consistency.UnknownName, match="snapshot-isolation"):
+    with pytest.raises(consistency.UnknownModelOrAnomaly, match="snapshot-isolation"):
         consistency.forbidden_anomalies(models)
-    with pytest.raises(consistency.UnknownName, match="G2-item-realtime"):
+    with pytest.raises(consistency.UnknownModelOrAnomaly, match="G2-item-realtime"):
         consistency.forbidden_anomalies([], ["G3"])

@@ -14,7 +14,7 @@ from splitbrain.checkers.elle import orders, witness
 from splitbrain.checkers.elle._graph import RW, WR, WW
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.graph import Graph
-from splitbrain.checkers.elle.orders import AssumedOrder, Write, refute_all_write_orders
+from splitbrain.checkers.elle.orders import AssumedWriteOrder, Write, refute_all_write_orders
 from splitbrain.checkers.elle.transactions import from_history
 from tests.support.elle.small_histories import history_of
 
@@ -97,7 +97,9 @@ def graph_of(case: Case) -> Graph:
 def test_what_is_refuted_is_wrong_in_every_order_and_nothing_else_is(family: str, case: Case) -> None:
     wrong = refute_all_write_orders(graph_of(case), family, 0, case.keys)
     explained = any(
-        not is_cyclic([*case.edges, *(edge for pair in order for edge in AssumedOrder(*pair).edges)], family)
+        not is_cyclic(
+            [*case.edges, *(edge for pair in order for edge in AssumedWriteOrder(*pair).edges)], family
+        )
         for order in every_order(case.keys)
     )
     assert bool(wrong) != explained

@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 import pytest
 
 from splitbrain.checkers.elle.analysis import Analysis
-from splitbrain.checkers.elle.picture import cycle_svg
+from splitbrain.checkers.elle.picture import draw_cycle_svg
 from splitbrain.harness.history import OpType
 
 Make = Callable[..., list[tuple[int, OpType, str]]]
@@ -16,7 +16,7 @@ SVG = "{http://www.w3.org/2000/svg}"
 
 def drawn(analysis: Analysis) -> ElementTree.Element:
     [case] = [case for cases in analysis.cases.values() for case in cases]
-    return ElementTree.fromstring(cycle_svg(case))
+    return ElementTree.fromstring(draw_cycle_svg(case))
 
 
 def around(count: int) -> list[str]:

@@ -25,7 +25,7 @@ BOTH: tuple[OpType, OpType] = ("invoke", "ok")
 def told(transactions: Transactions) -> list[Any]:
     return [
         (
-            transactions.micro_operations(one),
+            transactions.decode_micro_operations(one),
             int(transactions.invoke[one]),
             int(transactions.complete[one]),
             int(transactions.outcome[one]),
@@ -212,7 +212,7 @@ def test_columns_grow_with_the_file(tmp_path: Path) -> None:
     scanned = reader._read_with_scanner(file)
     assert scanned is not None
     assert len(scanned) == len(scanned.keys) == count
-    assert scanned.micro_operations(count - 1) == ops[-1]["value"]
+    assert scanned.decode_micro_operations(count - 1) == ops[-1]["value"]
 
 
 def test_one_read_may_be_longer_than_all_the_room_for_tokens(tmp_path: Path) -> None:
@@ -225,7 +225,7 @@ def test_one_read_may_be_longer_than_all_the_room_for_tokens(tmp_path: Path) -> 
     file.write_text(FORMATS["history.jsonl"](found))
     scanned = reader._read_with_scanner(file)
     assert scanned is not None
-    assert scanned.micro_operations(0) == [["r", "x", elements]]
+    assert scanned.decode_micro_operations(0) == [["r", "x", elements]]
 
 
 @pytest.mark.parametrize("name", FORMATS)

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.checkers.elle import cycles, orders, registers, witness
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.graph import Graph
-from splitbrain.checkers.elle.lists import ListAppend
+from splitbrain.checkers.elle.lists import ListAppendHistory
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.harness.history import History, Op, OpType
 
@@ -33,7 +33,7 @@ def all_at_once(*values: list[list[Any]]) -> History:
 @pytest.mark.parametrize("appends", [3, 4, 5, 400])
 def test_many_readers_and_many_appends_that_nobody_saw_make_few_edges(appends: int) -> None:
     readers = 500
-    history = ListAppend.from_transactions(
+    history = ListAppendHistory.from_transactions(
         from_history(
             all_at_once(
                 *([["append", "x", n]] for n in range(appends)), *([["r", "x", []]] for _ in range(readers))

@@ -319,4 +319,7 @@ def test_the_reason_names_what_each_saw(analysed: Analyse) -> None:
 
 def test_every_model_has_a_rule_and_the_documentation_says_which() -> None:
     assert set(rules.RULES) == set(consistency.MODELS)
-    assert rules.format_tables() in (Path(__file__).parents[3] / "docs/reference/transactions.md").read_text()
+    assert (
+        rules.format_markdown_tables()
+        in (Path(__file__).parents[3] / "docs/reference/transactions.md").read_text()
+    )
