@@ -364,9 +364,9 @@ def shrink_counterexample_elements(
 ) -> list[int]:
     """Shrink a counterexample by dropping some of its `elements`, and return the elements that remain.
 
-    `wrong(calls)` must return whether a history is not linearizable. Elements are dropped if it still returns
-    True for the insertions and removals of the other elements, together with the operations `kept`. This is
-    sound because dropping an element from a linearizable history leaves it linearizable.
+    `wrong(calls)` must return True if `calls` is not linearizable. An element is dropped if the history is
+    still not linearizable without that element's insertion and removal. The operations in `kept` are always
+    included. This is sound because dropping an element from a linearizable history leaves it linearizable.
     """
     calls = box.calls
     deadline = time.monotonic() + SMALLEST_SECONDS
