@@ -110,7 +110,7 @@ def test_the_best_so_far_is_on_disk_whatever_ends_the_search(
             raise SystemExit
         return simulate(scenario)
 
-    monkeypatch.setattr("splitbrain.harness.simulation.shrink.play", dies_at_last)
+    monkeypatch.setattr("splitbrain.harness.simulation.shrink.run_scenario", dies_at_last)
     arguments = ["--nemesis=none", "--nodes=3", "--rate=20", "--time-limit=2", "--bug=AppliesByChance"]
     with pytest.raises(SystemExit):
         main(["shrink", "0", *arguments, f"--out={out}"])
@@ -127,7 +127,7 @@ def test_the_reason_stays_the_same_and_other_keys_go_first(monkeypatch: pytest.M
         results: Any = SimpleNamespace(verdicts=[verdict])
         return RunResult(results, "invalid: linearizable", scenario, History([]))
 
-    monkeypatch.setattr("splitbrain.harness.simulation.shrink.play", judged)
+    monkeypatch.setattr("splitbrain.harness.simulation.shrink.run_scenario", judged)
     operations = [Invocation(0.0, 0, "read", key) for key in "abcabcabc"]
     large = Scenario(workload="register", nodes=3, servers=3, time_limit=0.1, operations=operations)
     assert [one.key for one in shrink(large, runs_max=1).operations] == ["b"] * 3

@@ -148,7 +148,7 @@ def test_keys_are_integers_and_only_definite_errors_are_failures(code: int, rais
         assert body == {"type": "write", "key": 12, "value": 1}
         return {"type": "error", "code": code}
 
-    hub: Any = SimpleNamespace(ask=ask, clients=iter(["c1"]))
+    hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]))
     with pytest.raises(raised):
         asyncio.run(Client(hub, "n1").write("r12", 1))
 
@@ -164,7 +164,7 @@ def test_topologies_are_maelstroms(topology: str, neighbours: str) -> None:
 
 def test_null_is_no_id() -> None:
     ask = AsyncMock(return_value={"type": "generate_ok", "id": None})
-    hub: Any = SimpleNamespace(ask=ask, clients=iter(["c1"]), reject=SetupError)
+    hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]), reject=SetupError)
     with pytest.raises(SetupError, match="n1 answered `generate` with the id null"):
         asyncio.run(Client(hub, "n1").generate("ids"))
 

@@ -122,7 +122,7 @@ def test_recovery_from_a_power_cut_is_promised_only_with_every_write_synced():
 
 
 def test_a_stream_that_cannot_be_placed_yet_is_created_again():
-    client = AsyncMock(create=AsyncMock(side_effect=[Refused("no suitable peers"), {"name": "log"}]))
+    client = AsyncMock(create_streams=AsyncMock(side_effect=[Refused("no suitable peers"), {"name": "log"}]))
     cluster = SimpleNamespace(client=AsyncMock(return_value=client), address=str)
     assert asyncio.run(Nats()._create_streams(cluster, with_settings(), {})) == {"name": "log"}
 
