@@ -176,9 +176,7 @@ def analyse_transactions(
     if not forbidden.intersection(found):
         decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
         models = dict.fromkeys(map(consistency.canonical_model_name, options.models))
-        if (
-            not history.edge_count
-        ):  # without dependencies, a transaction can still violate a session guarantee
+        if not history.edges:  # without dependencies, a transaction can still violate a session guarantee
             models = {model: None for model in models if rules.RULES[model].method == "guarantee"}
         for model in models:
             decided = decisions.check_model(model)
@@ -204,7 +202,7 @@ def analyse_transactions(
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),
-        nothing=_explain_why_nothing_to_check(transactions, history.edge_count),
+        nothing=_explain_why_nothing_to_check(transactions, history.edges),
         details=circles.details,
     )
 
@@ -250,7 +248,7 @@ def _find_cycles(
     unsure: list[str] = []
     details: dict[str, Any] = {}
     highest = find_graph_level_for_anomalies(forbidden)
-    suspicion = history.narrow_for_cycle_search(highest)
+    suspicion = history.suspect(highest)
     suspect, lowest = suspicion or (history, highest + 1)
     known: dict[int, dict[str, int]] = {}
     for level in range(lowest, highest + 1):
@@ -264,7 +262,7 @@ def _find_cycles(
             for name, members in cyclic.proven.items()
         ]
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
-    if history.is_inference_incomplete or suspect.is_inference_incomplete:
+    if history.unfinished or suspect.unfinished:
         unsure += [name for name in cycles.list_anomalies_needing_write_order() if name not in unsure]
     return _CycleAnomalies(found, unsure, highest, suspicion is None and history.explained, details)
 

@@ -104,7 +104,7 @@ class BaseConsistencyModelChecker:
     def _check_session_guarantee(self, model: str) -> ModelCheckResult:
         if broken := guarantees.find_violations(self.history, [model]):
             return ModelCheckResult(broken, "")
-        if why := self.history.write_order_anomalies_text:
+        if why := self.history.disordered:
             return ModelCheckResult({}, f"after {why}, the order of a list's versions is undefined")
         return HOLDS
 
@@ -118,7 +118,7 @@ class BaseConsistencyModelChecker:
         for weaker in rules.weaker_decidable_models(model):
             if (decision := self.check_model(weaker)).anomalies:
                 return decision
-        if model in rules.BY_CYCLES_IF_ORDERED and self.history.is_write_order_known:
+        if model in rules.BY_CYCLES_IF_ORDERED and self.history.ordered:
             return HOLDS
         for stronger in rules.stronger_decidable_models(model):
             forbidden = consistency.forbidden_anomalies([stronger])

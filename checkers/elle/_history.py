@@ -46,11 +46,11 @@ class HistoryWithDependencies(Protocol):
         """
 
     @property
-    def is_write_order_known(self) -> bool:
+    def ordered(self) -> bool:
         """Whether the reads determine the order of all writes."""
 
     @property
-    def write_order_anomalies_text(self) -> str:
+    def disordered(self) -> str:
         """The anomalies found that leave the order of a key's writes undefined, as text for a message.
 
         An example is "incompatible-order and garbage-read". The text is empty if there are none.
@@ -63,14 +63,14 @@ class HistoryWithDependencies(Protocol):
     """Whether the absence of cycles proves that a valid execution exists."""
 
     @property
-    def edge_count(self) -> int:
+    def edges(self) -> int:
         """The number of dependencies between transactions that the history shows."""
 
     @property
-    def is_inference_incomplete(self) -> bool:
+    def unfinished(self) -> bool:
         """Whether the inference of dependencies hit its work limit, so that some edges may be missing."""
 
-    def narrow_for_cycle_search(self, level: int) -> tuple[HistoryWithDependencies, int] | None:
+    def suspect(self, level: int) -> tuple[HistoryWithDependencies, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
@@ -78,34 +78,22 @@ class HistoryWithDependencies(Protocol):
         the lowest level whose graph should be searched.
         """
 
-    def select_transactions(self, which: NDArray[np.bool_]) -> HistoryWithDependencies:
+    def part(self, which: NDArray[np.bool_]) -> HistoryWithDependencies:
         """Return a new history that has only the transactions in the mask `which`."""
 
-    def build_graph_for_guessing_order(self, level: int) -> graph.Graph:
+    def guide(self, level: int) -> graph.Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
     def graph(self, level: int) -> graph.Graph:
         """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
 
-    def list_unordered_writes(self) -> list[list[Write]]:
+    def unordered(self) -> list[list[Write]]:
         """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
-    def collect_reads_and_writes(self) -> ReadsAndWrites:
+    def seen(self) -> ReadsAndWrites:
         """Return the reads with the writer that each saw, and each transaction's last write of each key."""
 
-    def find_observed_versions(self) -> ObservedVersions:
+    def observed(self) -> ObservedVersions:
         """Return the version that each read saw, and what the reads prove about the order of versions."""
 
     def explainer(self) -> cases.EdgeExplainer: ...
-
-    if not TYPE_CHECKING:  # Earlier names. A type checker allows no aliases in a protocol.
-        ordered = is_write_order_known
-        disordered = write_order_anomalies_text
-        edges = edge_count
-        unfinished = is_inference_incomplete
-        suspect = narrow_for_cycle_search
-        part = select_transactions
-        guide = build_graph_for_guessing_order
-        unordered = list_unordered_writes
-        seen = collect_reads_and_writes
-        observed = find_observed_versions

@@ -86,7 +86,7 @@ def find_violations(
         return {}
     of = transactions.owning_transactions
     process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
-    observed = history.find_observed_versions()
+    observed = history.observed()
     writes = (transactions.kind != READ) & history.happened[of]
     place = intern_values(process[of].astype(np.int32), transactions.key)
     made = _guarantees.find_version_constraints(

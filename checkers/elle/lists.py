@@ -37,7 +37,7 @@ class ListAppendHistory:
     """
 
     inferred_effort: ClassVar[int] = 1
-    is_inference_incomplete: ClassVar[bool] = False
+    unfinished: ClassVar[bool] = False
     explained: ClassVar[bool] = True
     transactions: Transactions
     lists: _lists.ListColumns
@@ -85,16 +85,16 @@ class ListAppendHistory:
         return cls(transactions, lists, orders, view, seen, happened, findings, graph)
 
     @property
-    def edge_count(self) -> int:
+    def edges(self) -> int:
         return len(self.dependencies.edge)
 
     @property
-    def is_write_order_known(self) -> bool:
+    def ordered(self) -> bool:
         """Whether the reads determine the order of all appends."""
-        return not self.list_unordered_writes()
+        return not self.unordered()
 
     @property
-    def write_order_anomalies_text(self) -> str:
+    def disordered(self) -> str:
         """The anomalies found that leave the order of a list's appends undefined, as text for a message.
 
         An example is "incompatible-order and garbage-read". The text is empty if there are none.
@@ -102,7 +102,7 @@ class ListAppendHistory:
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
-    def narrow_for_cycle_search(self, level: int) -> tuple[ListAppendHistory, int] | None:
+    def suspect(self, level: int) -> tuple[ListAppendHistory, int] | None:
         """Return None if `graph(level)` has no dependency cycle, and otherwise (self, 0).
 
         The pair tells the caller to search the whole history for cycles, starting with the graph of level 0,
@@ -110,7 +110,7 @@ class ListAppendHistory:
         """
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
-    def list_unordered_writes(self) -> list[list[Write]]:
+    def unordered(self) -> list[list[Write]]:
         """Return, for each key, the appends that no read saw, whose order is therefore unknown.
 
         If a transaction made several such appends to a key, only its first is included.
@@ -123,7 +123,7 @@ class ListAppendHistory:
                 tails.setdefault((key, transaction), Write(micro, transaction, ()))
         return group_writes_by_key(tails)
 
-    def collect_reads_and_writes(self) -> ReadsAndWrites:
+    def seen(self) -> ReadsAndWrites:
         lists, graph = self.lists, self.dependencies
         reads, writers, length = _list_views.find_observed_writers(
             lists, self.orders, self.view, self.prefix, self.happened
@@ -139,7 +139,7 @@ class ListAppendHistory:
             ),  # no such edge touches a tail's hub
         )
 
-    def find_observed_versions(self) -> ObservedVersions:
+    def observed(self) -> ObservedVersions:
         return _list_views.find_observed_versions(
             self.lists, self.orders, self.view, self.prefix, self.happened
         )
@@ -147,11 +147,11 @@ class ListAppendHistory:
     def explainer(self) -> ListAppendExplainer:
         return ListAppendExplainer(self)
 
-    def select_transactions(self, which: NDArray[np.bool_]) -> ListAppendHistory:
+    def part(self, which: NDArray[np.bool_]) -> ListAppendHistory:
         """Return a new history that has only the transactions in the mask `which`."""
         return ListAppendHistory.from_transactions(self.transactions.select(which))
 
-    def build_graph_for_guessing_order(self, level: int) -> Graph:
+    def guide(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.graph(level)
 
@@ -160,16 +160,6 @@ class ListAppendHistory:
         return add_process_or_realtime_edges(self.dependencies, level, self.transactions, self.happened)
 
     # Earlier names.
-    suspect = narrow_for_cycle_search
-    unordered = list_unordered_writes
-    seen = collect_reads_and_writes
-    observed = find_observed_versions
-    part = select_transactions
-    guide = build_graph_for_guessing_order
-    ordered = is_write_order_known
-    disordered = write_order_anomalies_text
-    unfinished = is_inference_incomplete
-    edges = edge_count
     of = from_transactions
 
 

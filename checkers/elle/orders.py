@@ -172,7 +172,7 @@ def _find_unavoidable_cycles(
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _build_cases(history, _prove_every_write_order_cyclic(attempt.turn, history, family, level))
     if attempt.stuck is not None:
-        part = history.select_transactions(attempt.stuck)
+        part = history.part(attempt.stuck)
         if wrong := _prove_every_write_order_cyclic(
             attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level
         ):
@@ -197,10 +197,7 @@ def _sort_writes_by_guessed_order(
 
     `turn[t]` is the position of transaction t in the guessed order.
     """
-    return [
-        sorted(writes, key=lambda write: turn[write.transaction])
-        for writes in history.list_unordered_writes()
-    ]
+    return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
 
 
 def refute_all_write_orders(

@@ -43,7 +43,7 @@ def _split_transactions(history: HistoryWithDependencies) -> Transactions:
 
     Reads of the transaction's own writes are dropped.
     """
-    transactions, seen = history.transactions, history.collect_reads_and_writes()
+    transactions, seen = history.transactions, history.seen()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)
     half += transactions.kind[chosen] != READ

@@ -49,8 +49,8 @@ class RwRegisterHistory:
 
     inferred_effort: ClassVar[int] = 4
     explained: ClassVar[bool] = False
-    is_write_order_known: ClassVar[bool] = False
-    write_order_anomalies_text: ClassVar[str] = ""
+    ordered: ClassVar[bool] = False
+    disordered: ClassVar[str] = ""
     transactions: Transactions
     registers: _registers.RegisterColumns
     saw: NDArray[np.int64]
@@ -98,7 +98,7 @@ class RwRegisterHistory:
         return cls(transactions, registers, saw, reads, happened, findings, known, infers=infers)
 
     @property
-    def edge_count(self) -> int:
+    def edges(self) -> int:
         """The number of reads that show a dependency between two transactions.
 
         Such a read either saw another transaction's write, or found a key empty that another transaction
@@ -115,10 +115,10 @@ class RwRegisterHistory:
         return int(((self.saw[self.reads] >= 0) | others).sum())
 
     @property
-    def is_inference_incomplete(self) -> bool:
+    def unfinished(self) -> bool:
         return bool(self.cut_short)
 
-    def narrow_for_cycle_search(self, level: int) -> tuple[RwRegisterHistory, int] | None:
+    def suspect(self, level: int) -> tuple[RwRegisterHistory, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
@@ -177,11 +177,11 @@ class RwRegisterHistory:
         self._record_if_inference_incomplete(inference)
         return inference.graph
 
-    def select_transactions(self, which: NDArray[np.bool_]) -> RwRegisterHistory:
+    def part(self, which: NDArray[np.bool_]) -> RwRegisterHistory:
         """Return a new history that has only the transactions in the mask `which`."""
         return RwRegisterHistory.from_transactions(self.transactions.select(which))
 
-    def build_graph_for_guessing_order(self, level: int) -> Graph:
+    def guide(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.guides.get(level) or add_process_or_realtime_edges(
             self.known, level, self.transactions, self.happened
@@ -196,7 +196,7 @@ class RwRegisterHistory:
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
-    def collect_reads_and_writes(self) -> ReadsAndWrites:
+    def seen(self) -> ReadsAndWrites:
         # Include every read of another transaction's write, also the repeated ones that the inference skips.
         writer = self.registers.of[np.maximum(self.saw, 0)]
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
@@ -205,12 +205,12 @@ class RwRegisterHistory:
             _build_read_table(self, reads), np.zeros_like(reads), self.find_final_writes(), self.known
         )
 
-    def find_observed_versions(self) -> ObservedVersions:
+    def observed(self) -> ObservedVersions:
         saw = np.where(self.saw >= NOTHING, self.saw, UNKNOWN)
         none = np.empty(0, np.int64)
         return ObservedVersions(saw, saw, none, none, np.zeros_like(saw))
 
-    def list_unordered_writes(self) -> list[list[Write]]:
+    def unordered(self) -> list[list[Write]]:
         """Return each transaction's last write of each key, grouped by key.
 
         All these writes count as unordered, because reading a register does not reveal the order of its
@@ -232,16 +232,6 @@ class RwRegisterHistory:
         return RwRegisterExplainer(self)
 
     # Earlier names.
-    suspect = narrow_for_cycle_search
-    part = select_transactions
-    guide = build_graph_for_guessing_order
-    seen = collect_reads_and_writes
-    observed = find_observed_versions
-    unordered = list_unordered_writes
-    unfinished = is_inference_incomplete
-    ordered = is_write_order_known
-    disordered = write_order_anomalies_text
-    edges = edge_count
     of = from_transactions
     final_writes = find_final_writes
 

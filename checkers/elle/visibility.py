@@ -93,7 +93,7 @@ class _VisibilityGraphs:
 
     def __init__(self, history: HistoryWithDependencies, sessions: bool) -> None:
         self.transactions = history.transactions
-        self.seen: ReadsAndWrites = history.collect_reads_and_writes()
+        self.seen: ReadsAndWrites = history.seen()
         self.happened = history.happened
         self.sessions = sessions
         proven = self.seen.proven
