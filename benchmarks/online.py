@@ -17,8 +17,8 @@ from collections.abc import Callable, Sequence
 
 from _histories import Kind, generate, history
 
-from splitbrain.checkers.linearizability.online import Follower, RegisterFollower
-from splitbrain.checkers.online_set import SetFollower
+from splitbrain.checkers.linearizability.online import OnlineChecker, OnlineRegisterChecker
+from splitbrain.checkers.online_set import OnlineSetChecker
 from splitbrain.harness.history import Op
 
 
@@ -46,7 +46,7 @@ def adds_and_reads(adds: int, clients: int, seed: int) -> list[Op]:
     return ops
 
 
-def measured(make: Callable[[], Follower], ops: Sequence[Op]) -> float:
+def measured(make: Callable[[], OnlineChecker], ops: Sequence[Op]) -> float:
     """Return the checker's mean time per event in microseconds, as the best of three runs."""
     seconds = []
     for _ in range(3):
@@ -71,8 +71,8 @@ def main() -> None:
             for crash_rate in (0.0, 0.05):
                 kind = Kind(options.operations, clients, keys, crash_rate, seed=options.seed)
                 ops = list(history(generate(kind)).ops)
-                cost = measured(RegisterFollower, ops)
-                follower = RegisterFollower()
+                cost = measured(OnlineRegisterChecker, ops)
+                follower = OnlineRegisterChecker()
                 for op in ops:
                     follower.event(op)
                 print(
@@ -83,7 +83,7 @@ def main() -> None:
     print(f"\n{'adds':>8} {'events':>8} {'us/event':>9}")
     for adds in (1000, 10_000):
         ops = adds_and_reads(adds, 10, options.seed)
-        print(f"{adds:>8} {len(ops):>8} {measured(lambda: SetFollower(linearizable=True), ops):>9.2f}")
+        print(f"{adds:>8} {len(ops):>8} {measured(lambda: OnlineSetChecker(linearizable=True), ops):>9.2f}")
 
 
 if __name__ == "__main__":

@@ -29,13 +29,18 @@ from random import Random
 from splitbrain.impl.raft import Config, InvariantViolation
 from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated
-from splitbrain.impl.simulation.raft.settings import ClientLoad, Faults, Setting, draw_swarm_setting
+from splitbrain.impl.simulation.raft.settings import (
+    ClientLoad,
+    Faults,
+    SimulationParameters,
+    draw_swarm_setting,
+)
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
 CHUNK = 50
 """The number of seeds that a worker process takes at a time."""
 
-WINDOWS = Setting(
+WINDOWS = SimulationParameters(
     servers=5,
     config=Config(
         heartbeat_timeout_ns=450 * MILLISECOND_NS,

@@ -33,7 +33,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.sweep import Plan, parse_seeds
+from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
 from splitbrain.harness.store import TestRecord, write_results, write_test
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.impl.simulation.watch import Watch
@@ -99,7 +99,7 @@ def main() -> None:
     parser.add_argument("--rate", type=float, default=20.0, metavar="HZ")
     parser.add_argument("--time-limit", type=float, default=30.0, metavar="SECONDS")
     options = parser.parse_args()
-    plan = Plan(
+    plan = SweepPlan(
         workloads=(options.workload,),
         nemesis=options.nemesis,
         rate=options.rate,

@@ -23,7 +23,7 @@ from splitbrain import workloads
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.history import Op
 from splitbrain.harness.simulation import scenario
-from splitbrain.harness.simulation.sweep import Plan, parse_seeds
+from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
 from splitbrain.harness.store import KEPT, TestRecord
 from splitbrain.harness.workers import capacity
 
@@ -38,7 +38,7 @@ def draw_run(seed: int) -> TestRecord:
         workload = random.choice(sorted(workloads.registry()))
         datacenters = 2 if random.random() < 0.25 else 1
         servers = random.randint(1, 7 if datacenters == 1 else 3)
-        plan = Plan(
+        plan = SweepPlan(
             workloads=(workload,),
             nemesis="all" if seed % 2 else "swarm",
             nodes=(servers + random.choice((0, 0, 1, 2))) * datacenters,

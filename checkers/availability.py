@@ -152,7 +152,7 @@ def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]
     There is one pair of counts per node, one for the operations that began during a fault, and one for those
     that began while no fault was active.
     """
-    broken = [condition for condition in list_cluster_conditions(history) if not condition.whole]
+    broken = [condition for condition in list_cluster_conditions(history) if not condition.is_fault_free]
     begins = [condition.begin_ns for condition in broken]
     counts: dict[str, list[int]] = {}
     for invoke, completion in pairs:

@@ -27,7 +27,7 @@ import msgspec
 
 from splitbrain.checkers import Checker
 from splitbrain.harness.history import History
-from splitbrain.harness.history.order import Order, order_by_time, order_with_ties_concurrent
+from splitbrain.harness.history.order import Order, order_by_time, order_treating_ties_as_concurrent
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 UNDECIDED = "the clocks were too coarse to order events with equal times"
@@ -58,7 +58,7 @@ def confirm_in_any_order(
     if found.valid in ("valid", "unknown") or not history.by_time:
         return found, None
     events = history.time, history.process, history.type
-    order = order_with_ties_concurrent(*events)
+    order = order_treating_ties_as_concurrent(*events)
     if not len(order):
         return found, None
     proven = judge(history.in_order(order))

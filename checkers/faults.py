@@ -33,7 +33,7 @@ from numpy.typing import NDArray
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     LEADER_TARGETS,
-    Condition,
+    ClusterCondition,
     Fault,
     describe_target,
     has_effect,
@@ -159,10 +159,10 @@ class Faults:
         The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
-        if not fault.effects.isolates or value.get("target") not in LEADER_TARGETS or "note" in value:
+        if not fault.effects.isolates_nodes or value.get("target") not in LEADER_TARGETS or "note" in value:
             return frozenset()
-        left = Condition(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
-        groups = [group.intersection(self.servers) for group in left.components(self.nodes)]
+        left = ClusterCondition(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
+        groups = [group.intersection(self.servers) for group in left.find_connected_components(self.nodes)]
         largest = max(groups, key=len, default=frozenset())
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
         return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
@@ -226,7 +226,7 @@ class Faults:
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         if (cut := parse_links(value, "cut")) is not None:
-            groups = list(Condition(0, 0, cut=cut, dead=down).components(self.nodes))
+            groups = list(ClusterCondition(0, 0, cut=cut, dead=down).find_connected_components(self.nodes))
             if len(groups) == 1 and not down:
                 yield "still connected", self.nodes
                 return
@@ -277,14 +277,14 @@ class Faults:
         The majority must have been fully connected, and must have received requests. Call this method only if
         no operation succeeded during the faults.
         """
-        others = [fault for fault in effective if not fault.effects.isolates]
+        others = [fault for fault in effective if not fault.effects.isolates_nodes]
         for condition in list_cluster_conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
-            if condition.whole or seconds < _DURATION_SHARE_MIN * self.seconds:
+            if condition.is_fault_free or seconds < _DURATION_SHARE_MIN * self.seconds:
                 continue
             if any(one.begin_ns < condition.end_ns and condition.begin_ns < one.end_ns for one in others):
                 continue
-            for group in condition.components(self.nodes):
+            for group in condition.find_connected_components(self.nodes):
                 tried = clients.count(condition.begin_ns, condition.end_ns, sorted(group))
                 if self._is_majority(group) and _is_fully_connected(group, condition) and tried.begun:
                     together = " ".join(node for node in self.nodes if node in group)
@@ -368,7 +368,7 @@ def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
     return found
 
 
-def _is_fully_connected(group: frozenset[str], condition: Condition) -> bool:
+def _is_fully_connected(group: frozenset[str], condition: ClusterCondition) -> bool:
     """Return whether no link within the group is cut."""
     return not any(sender in group and receiver in group for sender, receiver in condition.cut)
 

@@ -23,7 +23,12 @@ import msgspec
 from splitbrain.checkers import Checker
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
-from splitbrain.harness.faults.timeline import Fault, find_election_kills, has_effect, list_injected_faults
+from splitbrain.harness.faults.timeline import (
+    Fault,
+    find_kills_that_forced_elections,
+    has_effect,
+    list_injected_faults,
+)
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -61,7 +66,7 @@ class Promise(Protocol):
     def durable_reads(self) -> bool: ...
 
 
-def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[str]) -> Checker:
+def restrict_checker_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[str]) -> Checker:
     """Wrap `checker` so that it enforces only what the system promises. Other violations become `allowed`.
 
     `nodes` are the nodes of the cluster.
@@ -146,7 +151,8 @@ class FaultExemptionWrapper:
         Nodes that are still down from earlier faults count too.
         """
         done = sorted(
-            [*find_election_kills(history), *list_injected_faults(history)], key=lambda fault: fault.begin_ns
+            [*find_kills_that_forced_elections(history), *list_injected_faults(history)],
+            key=lambda fault: fault.begin_ns,
         )
         for number, fault in enumerate(done):
             lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]

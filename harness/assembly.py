@@ -65,7 +65,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     system, chosen, capabilities = (
         _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
     )
-    timing = nemesis.Timing(
+    timing = nemesis.FaultTiming(
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
     )
     timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
@@ -208,20 +208,22 @@ def _build_stub_adapter(record: TestRecord, chosen: Workload) -> System:
     return kind(record.system, chosen.name, record.said)
 
 
-def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
+def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> TestRecord:
     """Return a copy of the record with everything that is needed to check the run and render its report
     later.
 
     This adds the system's promise, the faults' chart marks and the software versions, among other fields.
     """
-    from splitbrain.harness.store import MarkRecord, collect_versions
+    from splitbrain.harness.store import FaultChartStyleRecord, collect_versions
 
     return msgspec.structs.replace(
         record,
         format=FORMAT,
         promise=str(test.promise or "nothing is promised"),
         marks=[
-            MarkRecord(name=mark.name, start=sorted(mark.start), stop=sorted(mark.stop), colour=mark.colour)
+            FaultChartStyleRecord(
+                name=mark.name, start=sorted(mark.start), stop=sorted(mark.stop), colour=mark.colour
+            )
             for mark in test.nemesis.marks
         ],
         skipped={**record.skipped, **test.nemesis.skipped},
@@ -256,7 +258,7 @@ def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
     )
 
 
-def write_sources(directory: Path, test: Test) -> None:
+def copy_adapter_and_workload_sources(directory: Path, test: Test) -> None:
     """Copy the source of the adapter, and of a custom workload, into the run's directory."""
     from splitbrain import workloads
 
@@ -303,7 +305,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     from splitbrain.checkers.faults import Faults
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability
-    from splitbrain.checkers.unpromised import limit_to_promise
+    from splitbrain.checkers.unpromised import restrict_checker_to_promise
     from splitbrain.harness.history import UNSUPPORTED
     from splitbrain.harness.systems import Replicated
     from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT
@@ -320,15 +322,17 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
         time_limit=test.time_limit,
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
-    judges = [limit_to_promise(one, test.promise, test.nodes) for one in own]
+    judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in own]
     if compared:
         # Replicas must converge even if the system does not give the workload's promise.
         judges.append(
-            limit_to_promise(Replicas(), test.promise and replace(test.promise, given=True), test.nodes)
+            restrict_checker_to_promise(
+                Replicas(), test.promise and replace(test.promise, given=True), test.nodes
+            )
         )
     if test.promise is not None and test.promise.totally_available:
         available = TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED))
-        judges.append(limit_to_promise(available, test.promise, test.nodes))
+        judges.append(restrict_checker_to_promise(available, test.promise, test.nodes))
     return [*judges, faults]
 
 

@@ -64,7 +64,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if not hasattr(config.option, rerun.TYPED):
         arguments = list(map(str, config.invocation_params.args))
         setattr(
-            config.option, rerun.TYPED, rerun.recover_pytest_command(arguments, load_plugin=bool(unparsed))
+            config.option,
+            rerun.TYPED,
+            rerun.reconstruct_pytest_command(arguments, load_plugin=bool(unparsed)),
         )
     cleanup = ExitStack()
     config.add_cleanup(cleanup.close)

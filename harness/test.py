@@ -14,12 +14,12 @@ from random import Random
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
 from splitbrain.harness.faults.kinds import NETWORK
-from splitbrain.harness.faults.timeline import is_start, parse_fault_name
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
-from splitbrain.harness.systems.lookups import LeaderLookups, Lookup
+from splitbrain.harness.systems.lookups import LeaderLookupRecorder, Lookup
 from splitbrain.harness.verdict import Verdict, Violation
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError, TrafficShapingWorld, World
 
@@ -230,7 +230,7 @@ class Environment:
     plans: list[tuple[float, str, Any]] = field(default_factory=list)
     """The planned steps of a slow nemesis operation, as (event loop time, function, resolved value). If the
     run ends during the operation, it records them so that its scenario can repeat them."""
-    lookups: LeaderLookups = field(default_factory=LeaderLookups)
+    lookups: LeaderLookupRecorder = field(default_factory=LeaderLookupRecorder)
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
 
     async def start(self, node: str) -> None:
@@ -330,7 +330,7 @@ class Package:
     @property
     def kinds(self) -> frozenset[str]:
         """The kinds of fault that the package's nemesis can start."""
-        return frozenset(parse_fault_name(f) for f in self.nemesis.fs if is_start(f))
+        return frozenset(parse_fault_name(f) for f in self.nemesis.fs if is_fault_start(f))
 
 
 @dataclass(frozen=True, slots=True)

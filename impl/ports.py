@@ -85,7 +85,7 @@ class Disk(Protocol):
         ...
 
 
-def check_name(name: str) -> None:
+def validate_file_name(name: str) -> None:
     """Raise ValueError if `name` is not valid on a `Disk`, such as a hidden file or a path that escapes
     it."""
     parts = name.split("/")

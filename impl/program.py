@@ -36,7 +36,7 @@ from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import assign_node_id, load
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import CorruptData, DiskFailed, UnknownVersion
-from splitbrain.impl.tls.settings import BrokenTls, TlsContexts
+from splitbrain.impl.tls.settings import InvalidTlsConfig, TlsContexts
 
 if TYPE_CHECKING:
     from splitbrain.impl.simulation.watch import Watch
@@ -86,7 +86,7 @@ class AgentRunner:
         """Run the agent, and return 0 after it has stopped on request. Raises FatalError."""
         try:
             await self._serve(ports)
-        except (BrokenConfig, BrokenTls) as error:
+        except (BrokenConfig, InvalidTlsConfig) as error:
             raise FatalError(BROKEN_INPUT, str(error)) from error
         except StateError as error:
             raise FatalError(BROKEN_INPUT, str(error)) from error
@@ -155,7 +155,7 @@ class AgentRunner:
         try:
             contexts = TlsContexts(config.tls)  # Reread the certificates even if their paths are unchanged.
             await agent.local.reload_definitions(config)
-        except BrokenTls as error:
+        except InvalidTlsConfig as error:
             raise RequestFailed(f"the configuration was not reloaded: {error}") from error
         except OSError as error:
             raise RequestFailed(f"the configuration was not reloaded: {explain_os_error(error)}") from error

@@ -36,7 +36,7 @@ from pathlib import Path
 from typing import cast
 
 from splitbrain.impl.net.addresses import UNIX, join_host_port
-from splitbrain.impl.ports import Address, Ports, check_name
+from splitbrain.impl.ports import Address, Ports, validate_file_name
 
 LISTEN_BACKLOG = 1024
 """Connections the kernel may hold until they are accepted; it lowers this to net.core.somaxconn."""
@@ -194,7 +194,7 @@ class SystemDisk:
         self._listed.add(name)
 
     def _resolve_path(self, name: str) -> Path:
-        check_name(name)
+        validate_file_name(name)
         return self._directory / name
 
     def _lock_directory(self) -> int:

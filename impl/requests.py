@@ -54,12 +54,12 @@ class Options(msgspec.Struct, frozen=True, omit_defaults=True):
 DEFAULT = Options()
 
 
-def wait_ns(options: Options) -> int:
+def get_blocking_wait_ns(options: Options) -> int:
     """Return how long a blocking query waits, before jitter."""
     return min(max(options.wait_ns, 0) or DEFAULT_WAIT_NS, WAIT_MAX_NS)
 
 
-class Identity(msgspec.Struct, frozen=True):
+class ServerIdentity(msgspec.Struct, frozen=True):
     """A server's id and the cluster that it belongs to."""
 
     id: str
@@ -123,9 +123,9 @@ class ServerContext(Protocol):
     @property
     def driver(self) -> RaftReplica: ...
 
-    def identity(self) -> Identity: ...
+    def identity(self) -> ServerIdentity: ...
 
-    def server_names(self) -> Mapping[str, str]:
+    def get_server_names(self) -> Mapping[str, str]:
         """Return the node names of the servers known from gossip, by server id."""
         ...
 
@@ -138,7 +138,7 @@ class ServerContext(Protocol):
     @property
     def disk(self) -> Disk: ...
 
-    def address_of(self, server: str) -> Address | None: ...
+    def find_server_address(self, server: str) -> Address | None: ...
 
     def fire_event(self, name: str, payload: bytes) -> None:
         """Send a user event to all members of the gossip pool. Raises TooLarge."""

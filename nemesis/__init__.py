@@ -43,7 +43,7 @@ A fault certainly lasts from the completion of its `start-` to the invocation of
 the main phase (`Package.final_generator`) undo whatever is left, and the last of them is the final heal.
 """
 
-from splitbrain.nemesis.catalogue import list_unsurvivable_factories, registry
+from splitbrain.nemesis.catalogue import list_unsurvivable_fault_factories, registry
 from splitbrain.nemesis.composition import (
     NONE,
     ComposedNemesis,
@@ -52,19 +52,19 @@ from splitbrain.nemesis.composition import (
     describe_missing_capabilities,
 )
 from splitbrain.nemesis.factory import Factory, NemesisError
-from splitbrain.nemesis.schedule import Timing
+from splitbrain.nemesis.schedule import FaultTiming
 from splitbrain.nemesis.selection import build_package
 
 __all__ = (
     "NONE",
     "ComposedNemesis",
     "Factory",
+    "FaultTiming",
     "NemesisError",
-    "Timing",
     "build_package",
     "build_seeded_package",
     "compose",
     "describe_missing_capabilities",
-    "list_unsurvivable_factories",
+    "list_unsurvivable_fault_factories",
     "registry",
 )

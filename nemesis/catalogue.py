@@ -37,7 +37,7 @@ def registry() -> Mapping[str, Factory]:
     }
 
 
-def list_unsurvivable_factories() -> Mapping[str, Factory]:
+def list_unsurvivable_fault_factories() -> Mapping[str, Factory]:
     """Return, by name, the factories of the faults that no system promises to recover from. Runs with these
     faults check only safety.
 

@@ -19,7 +19,7 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 RATES = (0.85, 1.15)
 """The range of a clock's speed. It stays within what a leader's lease tolerates: half a heartbeat timeout."""
@@ -39,7 +39,7 @@ KINDS = {"jump": "clock offset", "drift": "clock drift", "strobe": "clock strobe
 _TARGETS = ("one", "majority", "all")
 
 
-class Clock:
+class ClockNemesis:
     """The nemesis for clock faults. Each run needs its own instance.
 
     `start-clock` skews the target's clocks. Its value is a target, or [target, one of `KINDS`]. `stop-clock`
@@ -101,7 +101,7 @@ def _convert_skew_to_dict(skew: Skew) -> dict[str, float]:
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 
-def build_clock_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_clock_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for clock faults."""
     kinds = [kind for kind, capability in KINDS.items() if capability in able]
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
@@ -114,7 +114,7 @@ def build_clock_package(nodes: int, timing: Timing, random: Random, able: frozen
     return Package(
         name="clock",
         capabilities=frozenset() if kinds or "clock rate" in able else frozenset({"clock offset"}),
-        nemesis=Clock(),
+        nemesis=ClockNemesis(),
         generator=gen.any_of(schedule, readings) if "clock reading" in able else schedule,
         final_generator=Operation("stop-clock"),
         marks=(Mark("clock", frozenset({"start-clock"}), frozenset({"stop-clock"}), "#386cb0"),),

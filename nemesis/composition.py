@@ -15,7 +15,7 @@ from splitbrain.harness.worlds import CAPABILITIES, InjectionError
 from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.moments import delay_faults_until_trigger_event
 from splitbrain.nemesis.redraw import build_package_with_fallback_schedules
-from splitbrain.nemesis.schedule import Timing
+from splitbrain.nemesis.schedule import FaultTiming
 
 RUN_CAPABILITIES = {
     "upgrade": "upgrade anything: say to what, --upgrade-to=PROGRAM or --upgrade-to=NAME=VALUE"
@@ -25,7 +25,7 @@ RUN_CAPABILITIES = {
 
 
 def build_seeded_package(
-    name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]
+    name: str, factory: Factory, nodes: int, timing: FaultTiming, seed: int, able: frozenset[str]
 ) -> Package:
     """Call `factory` to build the package of the nemesis `name`, with a random schedule that depends on
     `seed`.
@@ -91,7 +91,7 @@ class ComposedNemesis:
         self.fs = frozenset(self._by_f)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if wrong := values.find_value_error(operation.f, operation.value, environment.cluster.nodes):
+        if wrong := values.validate_fault_value(operation.f, operation.value, environment.cluster.nodes):
             raise InjectionError(wrong)
         return await self._by_f[operation.f].invoke(environment, operation)
 

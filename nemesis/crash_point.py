@@ -23,7 +23,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 RECORDS = ("vote", "term", "entries", "snapshot")
 STEPS = ("written", "synced", "sent")
@@ -40,7 +40,7 @@ ABSENCE_SECONDS = (1.5, 4.0)
 """The range of the downtime of a leader that is to miss its successor's election."""
 
 
-class CrashPoint:
+class CrashPointNemesis:
     """The nemesis that cuts a node's power at one step of writing a record. Each run needs its own instance.
 
     The value of `start-crash-point` is [target, step, record], such as ["all", "written", "vote"].
@@ -196,7 +196,9 @@ async def _draw_crash_plan(environment: Environment, given: Any) -> dict[str, An
     return plan
 
 
-def build_crash_point_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_crash_point_package(
+    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for crash points, for every kind of record and every step."""
     specifications = [
         [target, step, record]
@@ -220,7 +222,7 @@ def build_crash_point_package(nodes: int, timing: Timing, random: Random, able: 
     return Package(
         name="crash-point",
         capabilities=frozenset({trap, "kill"}),
-        nemesis=CrashPoint(),
+        nemesis=CrashPointNemesis(),
         generator=schedule_faults("crash-point", specifications, timing, random),
         final_generator=Operation("stop-crash-point"),
         marks=(

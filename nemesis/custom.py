@@ -32,7 +32,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import targets as nodes_of
 from splitbrain.nemesis.factory import Factory, NemesisError
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 
 class Nemesis(ABC):
@@ -105,7 +105,7 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
     if kind in KINDS:  # otherwise checkers would take it for the built-in fault
         kind = f"own-{kind}"
 
-    def build_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+    def build_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
         return Package(
             name=kind,
             capabilities=own.needs,

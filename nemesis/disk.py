@@ -10,9 +10,9 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.grudges import majority
+from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
@@ -20,7 +20,7 @@ _PERMANENT = ("rotten", "misdirected")
 """The conditions that a heal does not undo."""
 
 
-class Disk:
+class DiskNemesis:
     """The nemesis for disk faults. The value of `start-disk` is [target, condition].
 
     A condition is a `harness.worlds.DiskCondition`, or permanent damage to the log: "rotten" flips a bit, and
@@ -84,13 +84,15 @@ class Disk:
         for node in nodes:
             where = environment.options.home(node)
             servers = where.nodes[: where.servers]
-            room = max(1, len(servers) - majority(len(servers)))
+            room = max(1, len(servers) - compute_majority_size(len(servers)))
             if node not in servers or len(damaged_nodes.intersection(servers) | {node}) <= room:
                 damaged_nodes.add(node)
         return [node for node in nodes if node in damaged_nodes]
 
 
-def build_broken_disk_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_broken_disk_package(
+    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for disks that fill up, fail, become read-only or corrupt data.
 
     Under these faults a node may stop serving, but must not serve wrong data. Only a full disk may affect a
@@ -114,12 +116,12 @@ def build_broken_disk_package(nodes: int, timing: Timing, random: Random, able: 
     )
 
 
-def build_slow_disk_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_slow_disk_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for slow disks."""
     return Package(
         name="disk",
         capabilities=frozenset({"slow disk"}),
-        nemesis=Disk(),
+        nemesis=DiskNemesis(),
         generator=schedule_faults(
             "disk", [["one", "slow"], ["majority", "slow"], ["all", "slow"]], timing, random
         ),

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from random import Random
 
 from splitbrain.harness.test import Package
-from splitbrain.nemesis.schedule import Timing
+from splitbrain.nemesis.schedule import FaultTiming
 
-Factory = Callable[[int, Timing, Random, frozenset[str]], Package]
+Factory = Callable[[int, FaultTiming, Random, frozenset[str]], Package]
 """Builds a package from the node count, the timing, its own random stream and the world's capabilities.
 
 If the world can do none of its faults, the package's `capabilities` say what is missing.

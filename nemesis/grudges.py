@@ -15,7 +15,7 @@ from splitbrain.harness.worlds import Link
 Grudge = frozenset[Link]
 
 
-def majority(count: int) -> int:
+def compute_majority_size(count: int) -> int:
     """Return the size of the smallest majority of `count` nodes."""
     return count // 2 + 1
 
@@ -76,7 +76,7 @@ def majorities_ring(nodes: Sequence[str], random: Random) -> Grudge:
         while True:
             order.sort(key=lambda node: (len(connected[node]), random.random()))
             poorest = order[0]
-            if len(connected[poorest]) >= majority(count):
+            if len(connected[poorest]) >= compute_majority_size(count):
                 break
             other = next(node for node in order if node not in connected[poorest])
             connected[poorest].add(other)

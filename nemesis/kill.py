@@ -13,14 +13,14 @@ from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
-    Timing,
+    FaultTiming,
     schedule_faults,
     schedule_faults_on_new_leaders,
 )
 from splitbrain.nemesis.sequences import is_fault_sequence_selected, schedule_fault_sequence
 
 
-class Kill:
+class KillNemesis:
     """The nemesis that kills nodes.
 
     `start-kill` kills the target that its value names, such as "leader". `stop-kill` restarts every dead
@@ -49,12 +49,12 @@ async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = 
     return nodes
 
 
-def build_kill_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_kill_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for kills."""
     return Package(
         name="kill",
         capabilities=frozenset({"kill"}),
-        nemesis=Kill(),
+        nemesis=KillNemesis(),
         generator=schedule_kills("kill", nodes, timing, random, able),
         final_generator=Operation("stop-kill"),
         marks=(Mark("kill", frozenset({"start-kill"}), frozenset({"stop-kill"}), "#7f4fbf"),),
@@ -62,7 +62,7 @@ def build_kill_package(nodes: int, timing: Timing, random: Random, able: frozens
 
 
 def schedule_kills(
-    name: str, nodes: int, timing: Timing, random: Random, able: frozenset[str]
+    name: str, nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
 ) -> list[Operation]:
     """Return the schedule of start and stop operations for a fault that takes nodes down and restarts them,
     such as "kill" or "power"."""

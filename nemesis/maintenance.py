@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 OPERATION = "operation: "
 """The prefix that turns the name of an adapter's operation into a capability."""
@@ -25,7 +25,7 @@ BACKGROUND_SECONDS = 30.0
 restart while `stop-maintenance` waits."""
 
 
-class Maintenance:
+class MaintenanceNemesis:
     """The nemesis that runs the system's maintenance operations, such as a compaction.
 
     The value of `start-maintenance` is [target, operation]. Nodes that refuse the operation are recorded.
@@ -101,14 +101,16 @@ async def _run_maintenance(
     return [node for node in nodes if node not in refused], {"refused": refused} if refused else {}
 
 
-def build_maintenance_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_maintenance_package(
+    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
     works = sorted(one.removeprefix(OPERATION) for one in able if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
     return Package(
         name="maintenance",
         capabilities=frozenset({"operations"}),
-        nemesis=Maintenance(background=not timing.alone),
+        nemesis=MaintenanceNemesis(background=not timing.alone),
         generator=schedule_faults("maintenance", specifications, timing, random),
         final_generator=Operation("stop-maintenance"),
         marks=(

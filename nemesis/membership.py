@@ -27,7 +27,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
 OF_SERVERS = frozenset({"hand-over", "move", "clone"})
@@ -35,7 +35,7 @@ OF_TWO = frozenset({"move", "clone"})
 LOSES_A_DISK = frozenset({"replace", "clone"})
 
 
-class Membership:
+class MembershipNemesis:
     """The nemesis for membership changes. The value of `start-membership` is [target, change].
 
     `start-membership` performs the whole change. `stop-membership` only cleans up: it replaces a node that
@@ -190,7 +190,9 @@ def _convert_errors_to_injection_error(what: str) -> Iterator[None]:
         raise InjectionError(f"{what}: {str(error) or 'no answer in time'}") from error
 
 
-def build_membership_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_membership_package(
+    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for membership changes."""
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"], ["one", "hand-over"]]
     if "identity" in able:
@@ -202,7 +204,7 @@ def build_membership_package(nodes: int, timing: Timing, random: Random, able: f
     return Package(
         name="membership",
         capabilities=frozenset({"membership"}),
-        nemesis=Membership(),
+        nemesis=MembershipNemesis(),
         generator=schedule_faults(
             "membership",
             specifications,

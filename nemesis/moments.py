@@ -31,7 +31,7 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import KILL, get_fault_kind
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_start
+from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Reconfigurable
@@ -89,10 +89,10 @@ def delay_faults_until_trigger_event(moment: str, whole: Package, parts: Sequenc
         )
     if name == ELECTION or not (actions and faults):
         generator = PostponedSchedule(gen.lift(whole.generator))
-        return replace(whole, nemesis=MomentTriggeredNemesis(whole.nemesis, moment), generator=generator)
+        return replace(whole, nemesis=EventTriggeredNemesis(whole.nemesis, moment), generator=generator)
     return replace(
         whole,
-        nemesis=MomentTriggeredNemesis(
+        nemesis=EventTriggeredNemesis(
             whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)
         ),
         generator=MergedActionAndFaultSchedule(
@@ -128,7 +128,7 @@ class MergedActionAndFaultSchedule(msgspec.Struct, frozen=True):
         if not isinstance(fault, tuple):
             return PENDING if PENDING in (action, fault) else None
         operation, faults = fault
-        if not is_start(operation.f):
+        if not is_fault_start(operation.f):
             return operation, msgspec.structs.replace(self, faults=faults)
         if self.has_come:
             return operation, MergedActionAndFaultSchedule(self.actions, faults, self.late)
@@ -144,7 +144,7 @@ class MergedActionAndFaultSchedule(msgspec.Struct, frozen=True):
             return MergedActionAndFaultSchedule(
                 actions, faults, self.late + event.time - self.waiting_since, has_come=True
             )
-        has_waited = is_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
+        has_waited = is_fault_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
         late = self.late + (nanoseconds(event.value["waited"]) if has_waited else 0)
         return msgspec.structs.replace(self, actions=actions, faults=faults, late=late)
 
@@ -153,7 +153,7 @@ def _get_step_time(step: Step) -> float:
     return step[0].time if isinstance(step, tuple) and step[0].time is not None else float("inf")
 
 
-class MomentTriggeredNemesis:
+class EventTriggeredNemesis:
     """A wrapper that delays each fault of a nemesis until the event that `--moment` names.
 
     Operations whose `f` is in `exempt` are not delayed.
@@ -184,11 +184,11 @@ class MomentTriggeredNemesis:
             kept = ("moment", "missed", "deposed", *(["waited"] if "deposed" in given else []))
             return {**repeated, "waited": 0.0, **{name: given[name] for name in kept if name in given}}
         loop = asyncio.get_running_loop()
-        if is_start(operation.f) and operation.f in self._exempt:
+        if is_fault_start(operation.f) and operation.f in self._exempt:
             action = await self._nemesis.invoke(environment, operation)
             self._action = loop.time(), action["nodes"]
             return action
-        if not is_start(operation.f) or "nodes" in given:
+        if not is_fault_start(operation.f) or "nodes" in given:
             return await self._nemesis.invoke(environment, operation)
         began = loop.time()
         note: dict[str, Any] = {}

@@ -27,7 +27,7 @@ from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import (
     LEAD_IN,
     SEVERAL_DATACENTERS,
-    Timing,
+    FaultTiming,
     UnknownTarget,
     schedule_faults,
     select_targets,
@@ -53,7 +53,7 @@ KINDS: Mapping[str, Mapping[str, Any]] = {
 """The specification of each named network fault."""
 
 
-class Network:
+class NetworkNemesis:
     """The nemesis for network faults. A start has a specification such as {"links": "all", "lost": 0.1}.
 
     `links` is "all", "one" (all links of a random node), "leader", "to-one" or "from-one" (one direction),
@@ -179,7 +179,7 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
     return [(sender, receiver) for sender, receiver in specification], {}
 
 
-def build_network_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_network_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for network faults.
 
     If `timing.short_reigns` is set, other nemeses depose each leader soon after its election. The only
@@ -206,7 +206,7 @@ def build_network_package(nodes: int, timing: Timing, random: Random, able: froz
         else frozenset[str]().union(
             *(values.find_required_capabilities(specification) for specification in offered)
         ),
-        nemesis=Network(),
+        nemesis=NetworkNemesis(),
         generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
         if timing.short_reigns and "delay" in able
         else schedule_faults("network", possible or offered, replace(timing, targets=()), random),
@@ -243,7 +243,7 @@ def _parse_network_fault_spec(text: str) -> dict[str, Any]:
             fields[name.strip()] = float(value)
         except ValueError:
             fields[name.strip()] = value.strip()
-    if why := values.find_value_error("start-network", fields, ()):
+    if why := values.validate_fault_value("start-network", fields, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **fields}
 

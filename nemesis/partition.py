@@ -14,7 +14,7 @@ from splitbrain.nemesis import grudges, targets
 from splitbrain.nemesis.grudges import Grudge
 from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
-    Timing,
+    FaultTiming,
     schedule_faults,
     schedule_faults_on_new_leaders,
 )
@@ -51,7 +51,7 @@ _REIGN = 5 / 8
 """The same minimum, as a share of `System.fault_seconds`."""
 
 
-class Partition:
+class PartitionNemesis:
     """The nemesis that partitions the network.
 
     The value of `start-partition` is a target such as "leader", or the links to cut: `{"cut": [[sender,
@@ -98,7 +98,9 @@ class Partition:
         behind = () if first else self._behind
         others = [node for node in servers if node != leader and node not in behind]
         # The new majority has the nodes that were cut off, and as many others as it needs.
-        going_on = environment.random.sample(others, grudges.majority(len(servers)) - len(behind))
+        going_on = environment.random.sample(
+            others, grudges.compute_majority_size(len(servers)) - len(behind)
+        )
         lost = tuple(node for node in servers if node not in going_on and node not in behind)
         self._behind = lost
         return grudges.complete_grudge([lost, [node for node in nodes if node not in lost]]), note
@@ -132,7 +134,7 @@ async def _draw_grudge(
             away = targets.choose_datacenter_nodes(environment)
             sides = tuple(away), tuple(node for node in nodes if node not in away)
         case "minority":
-            lost = random.sample(servers, len(servers) - grudges.majority(len(servers)))
+            lost = random.sample(servers, len(servers) - grudges.compute_majority_size(len(servers)))
             sides = tuple(lost), tuple(node for node in nodes if node not in lost)
         case "majorities-ring":
             return grudges.majorities_ring(ring, random), note
@@ -146,7 +148,7 @@ async def _draw_grudge(
     return grudges.complete_grudge(sides), note
 
 
-def build_partition_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_partition_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for network partitions, with every kind of partition that is possible
     with this many nodes."""
     nodes = max(nodes, 2)  # a single node has no links, which the caller reports
@@ -169,7 +171,7 @@ def build_partition_package(nodes: int, timing: Timing, random: Random, able: fr
     return Package(
         name="partition",
         capabilities=frozenset({"cut"}),
-        nemesis=Partition(),
+        nemesis=PartitionNemesis(),
         generator=schedule,
         final_generator=Operation("stop-partition"),
         marks=(Mark("partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "#d62728"),),

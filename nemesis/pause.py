@@ -10,7 +10,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_process_fault_targets
-from splitbrain.nemesis.schedule import LEADER, Timing, schedule_faults
+from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
 from splitbrain.nemesis.sequences import (
     LATEST,
     SUCCESSOR,
@@ -19,7 +19,7 @@ from splitbrain.nemesis.sequences import (
 )
 
 
-class Pause:
+class PauseNemesis:
     """The nemesis that pauses the processes of nodes.
 
     `start-pause` pauses the target that its value names, such as "leader". `stop-pause` resumes all paused
@@ -58,12 +58,12 @@ class Pause:
         return nodes, note
 
 
-def build_pause_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_pause_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for pauses."""
     return Package(
         name="pause",
         capabilities=frozenset({"pause"}),
-        nemesis=Pause(),
+        nemesis=PauseNemesis(),
         generator=schedule_fault_sequence("pause", nodes, timing, random)
         if is_fault_sequence_selected(timing)
         else schedule_faults("pause", list_process_fault_targets(nodes, able), timing, random),

@@ -10,10 +10,10 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import restart_nodes, schedule_kills
-from splitbrain.nemesis.schedule import Timing
+from splitbrain.nemesis.schedule import FaultTiming
 
 
-class Power:
+class PowerCutNemesis:
     """The nemesis that cuts the power of nodes.
 
     `start-power` powers off the target that its value names, such as "leader". `stop-power` restarts every
@@ -31,12 +31,12 @@ class Power:
         return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
 
 
-def build_power_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_power_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for power cuts."""
     return Package(
         name="power",
         capabilities=frozenset({"power"}),
-        nemesis=Power(),
+        nemesis=PowerCutNemesis(),
         generator=schedule_kills("power", nodes, timing, random, able),
         final_generator=Operation("stop-power"),
         marks=(Mark("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),),

@@ -16,15 +16,15 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.timeline import is_fault, is_start, parse_fault_name
+from splitbrain.harness.faults.timeline import is_fault, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper, fill
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import FallbackFaults, Package
 from splitbrain.nemesis.schedule import (
     DurationPreservingSchedule,
+    FaultTiming,
     PostponedSchedule,
-    Timing,
     compute_delayed_step,
     compute_min_seconds_per_fault,
 )
@@ -59,7 +59,7 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
             if not isinstance(step, tuple):
                 return step
             operation, source = step
-            order = operation if is_start(operation.f) else self.order
+            order = operation if is_fault_start(operation.f) else self.order
             return operation, msgspec.structs.replace(self, source=source, order=order)
         assert self.order is not None and self.order.time is not None
         again = (
@@ -84,12 +84,15 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
 
 def _did_operation_start_nodes(completed: Op) -> bool:
     """Return whether this completed nemesis operation started or restarted any node."""
-    starts = not is_start(completed.f) and get_fault_kind(parse_fault_name(completed.f)).stop_starts != "none"
+    starts = (
+        not is_fault_start(completed.f)
+        and get_fault_kind(parse_fault_name(completed.f)).stop_starts != "none"
+    )
     return bool(completed.value.get("restarted") or (starts and completed.value.get("nodes")))
 
 
 def build_package_with_fallback_schedules(
-    make: Callable[[Timing, Random], Package], timing: Timing, stream: str
+    make: Callable[[FaultTiming, Random], Package], timing: FaultTiming, stream: str
 ) -> Package:
     """Build a package (a nemesis and its schedule) with `make`, and add short fallback schedules as its
     `spare` field.
@@ -103,7 +106,7 @@ def build_package_with_fallback_schedules(
     seconds = 2.25 * max(
         SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.fault_seconds)
     )  # a lead-in and two turns
-    spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
+    spare = FaultTiming(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
     if timing.duration:
         seconds = 2.25 * max(SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.duration))
         spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)

@@ -22,7 +22,7 @@ from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 KINDS: Mapping[str, tuple[ResourceLimits, str]] = {
     "processor": (ResourceLimits(processor=0.1), "#c51b7d"),
@@ -38,7 +38,7 @@ _SHORTAGE_MESSAGE = re.compile(
 """The messages for a shortage in the C library, and in C++, Go, Java and Python."""
 
 
-class Resources:
+class ResourceLimitNemesis:
     """The nemesis that limits one resource of nodes: processor time, memory or file descriptors.
 
     Its stop operation lifts the limit, and restarts the nodes that exited meanwhile. Each run needs its own
@@ -101,11 +101,11 @@ def _has_logged_resource_shortage(log: Path, since: int) -> bool:
 def _make_package_factory(name: str) -> Factory:
     limits, colour = KINDS[name]
 
-    def build_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+    def build_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
         return Package(
             name=name,
             capabilities=limits.needs,
-            nemesis=Resources(name, limits),
+            nemesis=ResourceLimitNemesis(name, limits),
             generator=schedule_faults(
                 name, targets.filter_possible_targets(nodes, "leader", "one", "minority"), timing, random
             ),

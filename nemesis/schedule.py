@@ -25,7 +25,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.faults.timeline import is_start
+from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper
 from splitbrain.harness.history import NEMESIS, Op
@@ -53,7 +53,7 @@ _LATEST_START, _LATEST_STOP = 0.15, 0.97
 
 
 @dataclass(frozen=True, slots=True)
-class Timing:
+class FaultTiming:
     """The constraints on the schedule of one kind of fault."""
 
     time_limit: float
@@ -125,7 +125,7 @@ class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
         planned, source = step
         assert planned.time is not None
         operation = msgspec.structs.replace(planned, time=max(context.time, planned.time + self.late_ns))
-        if not is_start(planned.f):
+        if not is_fault_start(planned.f):
             return operation, DurationPreservingSchedule(source, self.late_ns)
         return operation, DurationPreservingSchedule(
             source, max(self.late_ns, context.time - planned.time), planned.f
@@ -158,7 +158,7 @@ def compute_min_seconds_per_fault(fault_seconds: float) -> float:
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
 
 
-def vary_timing(timing: Timing, random: Random) -> Timing:
+def vary_timing(timing: FaultTiming, random: Random) -> FaultTiming:
     """Return a copy of `timing` with a random `period` and with `fault_seconds` set to 0, to vary simulated
     runs.
 
@@ -178,7 +178,7 @@ def vary_timing(timing: Timing, random: Random) -> Timing:
 def schedule_faults(
     name: str,
     targets: Sequence[Any],
-    timing: Timing,
+    timing: FaultTiming,
     random: Random,
     always: Any = LEADER,
     always_seconds: float = 0.0,
@@ -247,7 +247,7 @@ def _list_target_names(target: Any) -> Sequence[str]:
 
 
 def schedule_faults_on_new_leaders(
-    name: str, timing: Timing, random: Random, *, starts_again: bool = False
+    name: str, timing: FaultTiming, random: Random, *, starts_again: bool = False
 ) -> list[Operation]:
     """Return a schedule that injects the fault `name` into each new leader soon after its election.
 

@@ -10,7 +10,7 @@ from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
-from splitbrain.nemesis.catalogue import list_unsurvivable_factories, registry
+from splitbrain.nemesis.catalogue import list_unsurvivable_fault_factories, registry
 from splitbrain.nemesis.composition import (
     NONE,
     RUN_CAPABILITIES,
@@ -19,7 +19,7 @@ from splitbrain.nemesis.composition import (
     describe_missing_capabilities,
 )
 from splitbrain.nemesis.factory import Factory, NemesisError
-from splitbrain.nemesis.schedule import Timing, UnknownTarget
+from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
 from splitbrain.nemesis.swarm import build_swarm_package
 
 _ENOUGH_NODES = 5
@@ -34,7 +34,7 @@ def build_package(
     *,
     capabilities: frozenset[str],
     nodes: int,
-    timing: Timing,
+    timing: FaultTiming,
     seed: int,
     from_record: bool = False,
     moment: str = "",
@@ -50,7 +50,7 @@ def build_package(
     """
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
-    known = {**registry(), **list_unsurvivable_factories()}
+    known = {**registry(), **list_unsurvivable_fault_factories()}
     wanted = [name.strip() for name in names.split(",") if name.strip()]
     if wanted == ["none"]:
         return NONE

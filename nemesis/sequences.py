@@ -17,7 +17,7 @@ from itertools import count, cycle
 from random import Random
 
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.nemesis.schedule import LEAD_IN, LEADER, Timing, UnknownTarget
+from splitbrain.nemesis.schedule import LEAD_IN, LEADER, FaultTiming, UnknownTarget
 
 ROLLING, RELAPSE, SUCCESSIVE = SEQUENCES = ("rolling", "relapse", "successive")
 
@@ -37,7 +37,7 @@ _Step = tuple[str | None, float]
 """The target of a start, or None for a stop; and the seconds until the next step."""
 
 
-def is_fault_sequence_selected(timing: Timing) -> bool:
+def is_fault_sequence_selected(timing: FaultTiming) -> bool:
     """Return whether `timing.targets` names a sequence of faults, such as `rolling`.
 
     Raises UnknownTarget if a sequence is combined with another target.
@@ -48,7 +48,7 @@ def is_fault_sequence_selected(timing: Timing) -> bool:
     return bool(named)
 
 
-def schedule_fault_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
+def schedule_fault_sequence(kind: str, nodes: int, timing: FaultTiming, random: Random) -> list[Operation]:
     """Return the start and stop operations of a fault sequence, such as `rolling`, up to the time limit.
     `timing.targets` names the sequence."""
     steps = _FaultSequencePlanner(kind, nodes, timing, random)
@@ -74,7 +74,7 @@ class _FaultSequencePlanner:
     step.
     """
 
-    def __init__(self, kind: str, nodes: int, timing: Timing, random: Random) -> None:
+    def __init__(self, kind: str, nodes: int, timing: FaultTiming, random: Random) -> None:
         self._kind = kind
         self._random = random
         self._positions = [f"{POSITION}{number}" for number in range(1, nodes + 1)]

@@ -18,7 +18,7 @@ from splitbrain.nemesis.composition import build_seeded_package, compose, descri
 from splitbrain.nemesis.disk import build_broken_disk_package
 from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.kill import build_kill_package
-from splitbrain.nemesis.schedule import PERIODS, Timing
+from splitbrain.nemesis.schedule import PERIODS, FaultTiming
 
 CHANCE = 0.45
 """The probability that a kind of fault is included."""
@@ -33,7 +33,7 @@ CORE = 1 / 3
 def build_swarm_package(
     capabilities: frozenset[str],
     nodes: int,
-    timing: Timing,
+    timing: FaultTiming,
     seed: int,
     forbidden: Mapping[str, str],
     moment: str = "",

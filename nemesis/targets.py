@@ -19,7 +19,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
-from splitbrain.nemesis.grudges import majority
+from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
 from splitbrain.nemesis.sequences import POSITION
 
@@ -197,9 +197,9 @@ async def choose_nodes(
     elif str(target).startswith(POSITION):
         chosen = [find_server_at_position(environment, target)]
     elif target == "minority":
-        chosen = random.sample(possible, len(possible) - majority(len(possible)))
+        chosen = random.sample(possible, len(possible) - compute_majority_size(len(possible)))
     elif target == "majority":
-        chosen = random.sample(possible, majority(len(possible)))
+        chosen = random.sample(possible, compute_majority_size(len(possible)))
     elif target == DATACENTER:
         chosen = choose_datacenter_nodes(environment)
     elif target == "all":

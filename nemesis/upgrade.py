@@ -19,14 +19,14 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, schedule_faults
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 _READY_TIMEOUT_SECONDS = 5.0
 """How long to wait for the cluster to be ready before the next node is switched. Other faults may prevent
 readiness, so after one timeout the remaining nodes do not wait. Otherwise all other faults would be late."""
 
 
-class Upgrade:
+class UpgradeNemesis:
     """The nemesis that restarts nodes with another version or configuration.
 
     `start-upgrade` upgrades the target that its value names, such as "all". `stop-upgrade` downgrades all
@@ -83,14 +83,14 @@ class Upgrade:
                 timeout = 0.0
 
 
-def build_upgrade_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_upgrade_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
     that two versions run side by side."""
     possible = targets.filter_possible_targets(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",
         capabilities=frozenset({"upgrade"}),
-        nemesis=Upgrade(),
+        nemesis=UpgradeNemesis(),
         generator=schedule_faults("upgrade", possible, timing, random, always="all"),
         final_generator=Operation("stop-upgrade"),
         marks=(Mark("upgrade", frozenset({"start-upgrade"}), frozenset({"stop-upgrade"}), "#01665e"),),

@@ -44,7 +44,7 @@ class TransactionClient:
         return await self._client.perform(operation.value)
 
 
-def consistency_models(promise: Promise | None) -> tuple[str, ...]:
+def get_consistency_models(promise: Promise | None) -> tuple[str, ...]:
     """Return a tuple with the one consistency model to check: the promise's model, or else
     "strict-serializable"."""
     return ((promise and promise.model) or "strict-serializable",)

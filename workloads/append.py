@@ -23,8 +23,8 @@ from splitbrain.workloads._transactions import (
     PROBE,
     TransactionClient,
     Write,
-    consistency_models,
     create_transaction_generator,
+    get_consistency_models,
 )
 
 
@@ -53,6 +53,6 @@ class Append(Workload):
         return TransactionClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Isolation(Transactions(self.model, consistency_models(test.promise))), *build_common_checkers(
-            test
-        )
+        return Isolation(
+            Transactions(self.model, get_consistency_models(test.promise))
+        ), *build_common_checkers(test)

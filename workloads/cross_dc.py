@@ -11,7 +11,7 @@ from splitbrain.harness.test import Test
 from splitbrain.workloads.register import Register, RegisterGenerator, create_initial_keys
 
 
-class CrossDc(Register):
+class CrossDatacenterWorkload(Register):
     """A register workload in which clients use the keys of all datacenters. It checks that each key is
     linearizable."""
 

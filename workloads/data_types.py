@@ -18,7 +18,7 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
 
-class DataType(Workload):
+class CollectionWorkload(Workload):
     """The base class of workloads that operate on one collection, such as a stack, and check that it is
     linearizable."""
 
@@ -36,7 +36,7 @@ class DataType(Workload):
         return Linearizable(self.model), *build_common_checkers(test)
 
 
-class Stack(DataType):
+class Stack(CollectionWorkload):
     """A workload that checks that a stack is linearizable: a pop must return the newest element."""
 
     name = model = "stack"
@@ -48,7 +48,7 @@ class Stack(DataType):
         return Operation("pop", key="probe")
 
 
-class PriorityQueue(DataType):
+class PriorityQueue(CollectionWorkload):
     """A workload that checks that a priority queue is linearizable: a removal must return the least
     element."""
 
@@ -61,7 +61,7 @@ class PriorityQueue(DataType):
         return Operation("delete-min", key="probe")
 
 
-class Log(DataType):
+class Log(CollectionWorkload):
     """A workload that checks that an append-only log is linearizable: each record must stay at the offset
     that its append returned."""
 
@@ -80,7 +80,7 @@ class Log(DataType):
         return Operation("tail", None, self.name)
 
 
-class MutableSet(DataType):
+class MutableSet(CollectionWorkload):
     """A workload that checks that a set is linearizable: it must contain an element from its addition until
     its removal."""
 

@@ -19,7 +19,7 @@ from splitbrain.workloads._checkers import build_common_checkers
 KEY = "ids"
 
 
-class Ids(Workload):
+class UniqueIdsWorkload(Workload):
     """A workload that requests IDs from the system, and checks that they are unique."""
 
     name = "ids"

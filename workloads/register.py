@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.linearizability.online import RegisterFollower
+from splitbrain.checkers.linearizability.online import OnlineRegisterChecker
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
 from splitbrain.harness.history import UNSUPPORTED, Op
@@ -77,7 +77,7 @@ class Register(Workload):
     def followers(self, test: Test) -> Sequence[Follower]:
         # A follower stops the run as `invalid`, also at a stale read or a loss that the promise allows.
         is_strict = test.promise is None or (test.promise.fresh and test.promise.is_unconditional)
-        return (RegisterFollower(),) if is_strict else ()
+        return (OnlineRegisterChecker(),) if is_strict else ()
 
 
 class RegisterClient:

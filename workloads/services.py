@@ -115,7 +115,7 @@ class ServicesClient:
         await self._kv.close()
 
 
-class Instance(msgspec.Struct, frozen=True):
+class ServiceInstance(msgspec.Struct, frozen=True):
     thread: int
     service: str
     name: str
@@ -130,13 +130,13 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
     last_ns: int
     """The time from which any client registers the last instance."""
     last_due: bool = True
-    running: tuple[Instance, ...] = ()
+    running: tuple[ServiceInstance, ...] = ()
     """The instances that are registered."""
     count: int = 0
     """How many registrations have been invoked."""
     has_deregistered: bool | None = None
     """Whether any deregistration has succeeded, or None before the first one completes."""
-    to_deregister: Instance | None = None
+    to_deregister: ServiceInstance | None = None
     """An instance to deregister after the last heal, because faults defeated every earlier deregistration."""
 
     def op(self, context: Context) -> Step:
@@ -171,7 +171,7 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
         # If the last registration fails, any client retries it: this client's agent may be dead.
         if event.type != "ok":
             return msgspec.structs.replace(self, last_due=self.last_due or event.time >= self.last_ns)
-        new = Instance(event.process % context.concurrency, str(event.key), event.value)
+        new = ServiceInstance(event.process % context.concurrency, str(event.key), event.value)
         if event.time >= self.last_ns and self.has_deregistered is False:
             return msgspec.structs.replace(self, to_deregister=new, has_deregistered=None)
         return msgspec.structs.replace(self, running=(*self.running, new))

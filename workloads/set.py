@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.online_set import SetFollower
+from splitbrain.checkers.online_set import OnlineSetChecker
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
@@ -56,7 +56,7 @@ class Set(Workload):
     def followers(self, test: Test) -> Sequence[Follower]:
         if test.promise is not None and not test.promise.is_unconditional:
             return ()  # a follower stops the run as `invalid`, also at a loss that the promise allows
-        return (SetFollower(linearizable=test.fresh),)
+        return (OnlineSetChecker(linearizable=test.fresh),)
 
 
 def _generate_operations() -> Iterator[Operation]:

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.streams import Publishers, StreamContents
+from splitbrain.checkers.streams import PublisherRecovery, StreamContents
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import Indeterminate, Refused, Unanswered
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -73,7 +73,7 @@ class Stream(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = _list_promised_guarantees(test)
         contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
-        return contents, Publishers(), *build_common_checkers(test)
+        return contents, PublisherRecovery(), *build_common_checkers(test)
 
 
 def _list_promised_guarantees(test: Test) -> list[str]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from splitbrain.workloads.append import Append
 
 
-class Wr(Append):
+class WriteReadRegisterWorkload(Append):
     """A workload of transactions that read and write registers. It checks their isolation, by default for
     strict serializability."""
 

@@ -57,7 +57,7 @@ def _read_history(data: bytes) -> None:
     path, exported = Path("history"), Path("exported.edn")
     path.write_bytes(data)
     try:
-        history = formats.read_with(path, _OPTIONS[len(data) % len(_OPTIONS)])
+        history = formats.read_with_options(path, _OPTIONS[len(data) % len(_OPTIONS)])
     except BrokenHistory as error:
         assert 1 <= error.line <= len(data) + 1 or data.startswith(b"\x1f\x8b"), error
         return

@@ -128,9 +128,9 @@ def _serf(kind: int, **fields: object) -> bytes:
 
 def streams() -> Iterator[bytes]:
     events = (serf_messages.EventBucket(1, (("consul:event:a", b"\x80"),)), None)
-    user = serf_messages.encode_state(serf_messages.UserState(1, {"n2": 1}, ("n3",), 1, events, 1))
+    user = serf_messages.encode_state(serf_messages.SerfPushPullState(1, {"n2": 1}, ("n3",), 1, events, 1))
     for name, tags in MEMBERS.items():
-        for state in wire.State:
+        for state in wire.MemberState:
             node = wire.NodeState(name, ADDRESS, 8301, tags, 1, state, VERSIONS)
             yield wire.encode(wire.PushPull(True, (node,), user))
             yield wire.encode(wire.PushPull(False, (node, node), b""))

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.acl import policy
-from splitbrain.impl.acl.config import AclConfig, Secrets
+from splitbrain.impl.acl.config import AclConfig, AgentTokenSecrets
 from splitbrain.impl.config import HttpConfig
 from splitbrain.impl.features import TABLES, snapshot
 from splitbrain.impl.features.integrity import find_inconsistency
@@ -30,12 +30,16 @@ from .sandbox import Sandbox
 SERVER, LAN, WAN, HTTP, DNS = 8300, 8301, 8302, 8500, 8600
 
 TRUSTING: dict[str, Any] = {
-    "acl": AclConfig(enabled=True, tokens=Secrets(initial_management=seeds.TOKEN, default=seeds.TOKEN)),
+    "acl": AclConfig(
+        enabled=True, tokens=AgentTokenSecrets(initial_management=seeds.TOKEN, default=seeds.TOKEN)
+    ),
     "http": HttpConfig(blocked=("/v1/agent/leave",)),
 }
 """ACLs are on, and a request without a token has the management token. It may not stop the agent."""
 LOCKED: dict[str, Any] = {
-    "acl": AclConfig(enabled=True, default_allows=False, tokens=Secrets(initial_management="unknown")),
+    "acl": AclConfig(
+        enabled=True, default_allows=False, tokens=AgentTokenSecrets(initial_management="unknown")
+    ),
     "encrypt": "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0",
 }
 

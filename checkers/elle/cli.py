@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
-from splitbrain.harness.history.arguments import add_arguments, read_options
+from splitbrain.harness.history.arguments import add_arguments, build_read_options
 from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
@@ -246,7 +246,9 @@ def _parse_options(parser: argparse.ArgumentParser, parsed: argparse.Namespace) 
         total_amount=parsed.total_amount,
         initial=initial,
         unwritten_reads=parsed.allow_unwritten_reads,
-        reading=read_options(parsed, ("read", "write", "cas") if parsed.model == "cas-register" else ()),
+        reading=build_read_options(
+            parsed, ("read", "write", "cas") if parsed.model == "cas-register" else ()
+        ),
     )
 
 
@@ -298,7 +300,7 @@ def _require_file_format(file: str, wanted: str) -> None:
     path = files.resolve_history_path(Path(file))
     if not path.is_file():  # a pipe cannot be read twice
         return
-    with files.open_unpacked(path) as opened:
+    with files.open_decompressed(path) as opened:
         head = files.convert_to_utf8(path, opened.read(1 << 16), is_whole=False)
     is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
     is_json = formats.detect(head, formats.ReadOptions()).name == "json"
@@ -329,7 +331,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
         if found.valid == "invalid" and found.transactions.by_time:
             found = _confirm_violation_despite_tied_timestamps(
-                formats.read_with(file, options.reading), workload, chosen, found
+                formats.read_with_options(file, options.reading), workload, chosen, found
             )
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
@@ -365,7 +367,7 @@ def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict
     from splitbrain.checkers.coarse_clocks import CoarseClocks
     from splitbrain.harness.verdict import Verdict
 
-    history = formats.read_with(file, options.reading)
+    history = formats.read_with_options(file, options.reading)
     for warning in history.warnings:
         _print_error(warning)
     checker = CoarseClocks(_CHECKERS[options.model](options))

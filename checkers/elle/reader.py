@@ -43,7 +43,7 @@ def read(
     )
     if scanned is not None:
         return scanned
-    history = formats.read_with(path, options)
+    history = formats.read_with_options(path, options)
     for warning in history.warnings:
         warn(warning)
     return from_history(history)
@@ -58,7 +58,7 @@ def _should_use_scanner(path: Path) -> bool:
     if not path.is_file():  # a pipe cannot be read twice
         return False
     files.refuse_decompression_bomb(path)  # before its events fill the memory
-    with files.open_unpacked(path) as file:
+    with files.open_decompressed(path) as file:
         head = file.read(SCAN_BYTES)
     return len(head) == SCAN_BYTES and b"}" in head[SCAN_BYTES // 2 :]
 
@@ -76,7 +76,7 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
     buffer = np.empty(PIECE_BYTES, np.uint8)
     kept = base = 0  # bytes in the buffer, and where they begin in the file
     strict = files.is_stored_run(path)
-    with files.open_unpacked(path) as file:
+    with files.open_decompressed(path) as file:
         while True:
             came = file.readinto(buffer[kept:].data)
             filled = kept + came
@@ -257,5 +257,5 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
 
 def _find_line_number(path: Path, offsets: NDArray[np.int64], event: int) -> int:
     """Return the line number of an event, by counting the newlines before its offset."""
-    with files.open_unpacked(path) as file:
+    with files.open_decompressed(path) as file:
         return file.read(int(offsets[event])).count(b"\n") + 1

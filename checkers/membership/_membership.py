@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from splitbrain.harness.faults.timeline import Condition, list_cluster_conditions
+from splitbrain.harness.faults.timeline import ClusterCondition, list_cluster_conditions
 from splitbrain.harness.history import History
 
 SEEN_ALIVE = frozenset({"alive", "suspect"})
@@ -56,9 +56,9 @@ class MembershipHistory:
     """The names of all agents."""
     samples: list[MembershipView]
     """The views, in invocation order."""
-    injected: list[Condition]
+    injected: list[ClusterCondition]
     """The liveness and connectivity over time that the nemesis caused."""
-    known: list[Condition]
+    known: list[ClusterCondition]
     """The conditions in `injected`, combined with the graceful departures."""
     departures: list[GracefulLeave]
     end_ns: int
@@ -162,21 +162,21 @@ class MembershipHistory:
         undisturbed = all(self._are_connected(with_it, one) for one in during)
         return others if undisturbed and self._are_connected(others, after[0]) else frozenset()
 
-    def _pair_conditions_with_next(self) -> Iterator[tuple[Condition, Condition | None]]:
+    def _pair_conditions_with_next(self) -> Iterator[tuple[ClusterCondition, ClusterCondition | None]]:
         return zip(self.known, [*self.known[1:], None], strict=True)
 
-    def _find_fully_connected_groups(self, condition: Condition) -> list[frozenset[str]]:
+    def _find_fully_connected_groups(self, condition: ClusterCondition) -> list[frozenset[str]]:
         return [
             component
-            for component in condition.components(self.nodes)
+            for component in condition.find_connected_components(self.nodes)
             if not any(sender in component and receiver in component for sender, receiver in condition.cut)
         ]
 
-    def _are_connected(self, nodes: frozenset[str], condition: Condition) -> bool:
+    def _are_connected(self, nodes: frozenset[str], condition: ClusterCondition) -> bool:
         return any(nodes <= component for component in self._find_fully_connected_groups(condition))
 
-    def _find_unreachable_nodes(self, condition: Condition, observer: str) -> list[str]:
-        for component in condition.components(self.nodes):
+    def _find_unreachable_nodes(self, condition: ClusterCondition, observer: str) -> list[str]:
+        for component in condition.find_connected_components(self.nodes):
             if observer in component:
                 return [node for node in self.nodes if node not in component]
         return []  # the observer is not running
@@ -242,7 +242,9 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
     yield from open_.values()
 
 
-def _apply_graceful_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
+def _apply_graceful_leave(
+    known: list[ClusterCondition], departure: GracefulLeave
+) -> Iterator[ClusterCondition]:
     """Yield the cluster states in `known`, changed so that a node that left gracefully counts as dead.
 
     The node is dead from the end of its leave until it starts to rejoin. While the leave or the rejoin is in

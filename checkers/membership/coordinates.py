@@ -60,7 +60,7 @@ class Coordinates:
         calm = [
             (one.begin_ns + (int(self.settle * 1e9) if one.begin_ns else 0), one.end_ns)
             for one in list_cluster_conditions(history)
-            if one.whole
+            if one.is_fault_free
         ]
         judged = [
             one for one in pairs if any(begin <= one.begin_ns and one.end_ns <= end for begin, end in calm)

@@ -171,7 +171,7 @@ class _FailoverCheck:
         since_ns = at_ns - self.checker.acquainted * 1e9
         for condition in self.membership.known:
             if condition.begin_ns <= at_ns and condition.end_ns >= since_ns:
-                running = frozenset(condition.running((*one.nodes, *other.nodes)))
+                running = frozenset(condition.list_running_nodes((*one.nodes, *other.nodes)))
                 cut = any(link[0] in running and link[1] in running for link in condition.cut)
                 if (
                     cut

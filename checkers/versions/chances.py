@@ -4,8 +4,8 @@ A *chance* is a read that a node on the minority side answered, and that began a
 was acknowledged on the majority side. The write began after the partition, so it cannot have reached that
 node, and the read must be stale. A run without a chance is no evidence about stale reads.
 
-Only periods with known connectivity count (`harness.faults.timeline.Condition`), each on its own, so the
-result is a lower bound.
+Only periods with known connectivity count (`harness.faults.timeline.ClusterCondition`), each on its own, so
+the result is a lower bound.
 
 Complexity: O(faults x operations during faults).
 """
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.timeline import Condition, list_cluster_conditions
+from splitbrain.harness.faults.timeline import ClusterCondition, list_cluster_conditions
 from splitbrain.harness.history import OK, History
 
 
@@ -51,26 +51,26 @@ def find_forced_stale_reads(
 
 
 def _find_majority_side(
-    condition: Condition, servers: Sequence[str], nodes: Sequence[str]
+    condition: ClusterCondition, servers: Sequence[str], nodes: Sequence[str]
 ) -> frozenset[str] | None:
     """Return the connected group of nodes that has a majority of the servers.
 
     Return None if there is no such group, or if no running server is cut off from it.
     """
-    groups = list(condition.components(nodes))
+    groups = list(condition.find_connected_components(nodes))
     larger = [group for group in groups if 2 * len(group.intersection(servers)) > len(servers)]
     apart = any(group.intersection(servers) for group in groups if group not in larger)
     return larger[0] if larger and apart else None
 
 
 def _find_stale_reads_in_partition(
-    history: History, condition: Condition, winning: frozenset[str]
+    history: History, condition: ClusterCondition, winning: frozenset[str]
 ) -> NDArray[np.int64]:
     operations, time = history.operations, history.time
     begun, ended = time[operations.invoke], time[operations.complete]
     within = (begun >= condition.begin_ns) & (ended <= condition.end_ns) & (operations.outcome == OK)
     rows = np.flatnonzero(within)
-    running = condition.running(name for name in history.nodes if name is not None)
+    running = condition.list_running_nodes(name for name in history.nodes if name is not None)
     sides = np.array([0 if name not in running else 1 if name in winning else -1 for name in history.nodes])
     side = sides[history.node[operations.invoke[rows]]]
     read = np.array([f == "read" for f in history.fs])[operations.f[rows]]

@@ -254,7 +254,7 @@ class _WatchCheck:
         self.calm = [
             (one.begin_ns + (int(checker.settle * 1e9) if one.begin_ns else 0), one.end_ns)
             for one in list_cluster_conditions(history)
-            if one.whole
+            if one.is_fault_free
         ]
 
     # --- Time --------------------------------------------------------------------------------------------

@@ -328,7 +328,7 @@ def _check_stored_run_or_history_file(
     is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
     uses_model = options.model is not None or options.initial is not None or not is_own_run
     functions = _list_supported_operations(options.model or _DEFAULT_MODEL) if uses_model else ()
-    history = formats.read_with(path, arguments.read_options(options, functions), keep=True)
+    history = formats.read_with_options(path, arguments.build_read_options(options, functions), keep=True)
     for warning in history.warnings:
         _print_to_stderr(warning)
     if uses_model:
@@ -372,7 +372,7 @@ def _run_export(options: argparse.Namespace) -> int:
         )
     try:
         _validate_stored_run(options.path)
-        history = formats.read_with(options.path, arguments.read_options(options))
+        history = formats.read_with_options(options.path, arguments.build_read_options(options))
     except FileNotFoundError as error:
         return _report_usage_error("export", f"{error.filename}: there is no such file or directory")
     except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError, StoreError) as error:

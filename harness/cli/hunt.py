@@ -20,7 +20,7 @@ from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.hunt.space import TrialSpace
-    from splitbrain.harness.night.process import Machines
+    from splitbrain.harness.night.process import WorkerPool
     from splitbrain.harness.store.night import RecordWriter
 
 _HUNT_OPTION_PREFIXES = ("--seed=", "--store=", "--budget=")
@@ -157,7 +157,7 @@ def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
 
 
 def _run_hunt_and_print_summary(
-    writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines
+    writer: RecordWriter, space: TrialSpace, root: Path, machines: WorkerPool
 ) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted

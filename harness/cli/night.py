@@ -25,7 +25,7 @@ from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
-    from splitbrain.harness.night.process import Machines
+    from splitbrain.harness.night.process import WorkerPool
     from splitbrain.harness.night.scheduler import Scheduler
     from splitbrain.harness.store import Outcome
     from splitbrain.harness.store.night import EntryRecord, NightRecord, RecordWriter
@@ -73,15 +73,15 @@ def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "on
     )
 
 
-def create_worker_pool(options: argparse.Namespace) -> Machines:
+def create_worker_pool(options: argparse.Namespace) -> WorkerPool:
     """Return the machines that `--on` and `--jobs` choose. Raises PlanError, DaskClusterUnavailable."""
-    from splitbrain.harness.night.dask import Cluster
+    from splitbrain.harness.night.dask import DaskWorkerPool
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.night.process import FixedLocalPool
 
     if options.on is not None and options.jobs is not None:
         raise PlanError("--jobs: with --on, the number of runs at a time is that of the worker threads")
-    return FixedLocalPool(options.jobs) if options.on is None else Cluster(options.on)
+    return FixedLocalPool(options.jobs) if options.on is None else DaskWorkerPool(options.on)
 
 
 def _run_night_command(options: argparse.Namespace) -> int:

@@ -32,7 +32,7 @@ from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
-    from splitbrain.harness.simulation.sweep import Plan
+    from splitbrain.harness.simulation.sweep import SweepPlan
 
 INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells use the same code for a process that SIGINT ended."""
@@ -139,7 +139,7 @@ def _run_with_scenario_import_path(command: Command, options: argparse.Namespace
         return command(options)
 
 
-def _build_sweep_plan(options: argparse.Namespace) -> Plan:
+def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     """Build the sweep's plan from the command line. Workloads for which the system promises nothing are left
     out.
 
@@ -149,12 +149,12 @@ def _build_sweep_plan(options: argparse.Namespace) -> Plan:
 
     from splitbrain import workloads
     from splitbrain.harness.assembly import build_test, explain_missing_promise
-    from splitbrain.harness.simulation.sweep import Plan
+    from splitbrain.harness.simulation.sweep import SweepPlan
 
     validate.validate_options(options)
     if (unused := validate.explain_ineffective_fault_timing_option(options)) is not None:
         raise WrongOption(unused)
-    plan = Plan.from_options(options, workloads.named(get_option_value(options, "workload")))
+    plan = SweepPlan.from_options(options, workloads.named(get_option_value(options, "workload")))
     refusals = {
         name: why
         for name in plan.workloads

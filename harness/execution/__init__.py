@@ -13,10 +13,10 @@ import msgspec
 
 from splitbrain.harness import index, store
 from splitbrain.harness.assembly import (
+    add_metadata_to_record,
     build_checkers,
     build_in_process_checkers,
-    complete_record,
-    write_sources,
+    copy_adapter_and_workload_sources,
 )
 from splitbrain.harness.execution.inspection import keep_cluster_running_for_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
@@ -26,7 +26,7 @@ from splitbrain.harness.run.checking import decide_outcome, judge, write_results
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.progress import PhaseRecorder, Progress, show_compilation_progress
+from splitbrain.harness.run.progress import PhaseRecorder, ProgressDisplay, show_compilation_progress
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.test import Test, get_online_checkers
@@ -80,9 +80,9 @@ def execute(
     directory = store.create_run_directory(root, record.name).resolve()
     with store.hold_run_lock(directory):
         began(directory)
-        record = complete_record(record, test, world)
+        record = add_metadata_to_record(record, test, world)
         store.write_test(directory, record)
-        write_sources(directory, test)
+        copy_adapter_and_workload_sources(directory, test)
         with nullcontext() if is_trial else closing(CheckerWarmUpProcess([record.workload, *soon])):
             problems, phases = _run_with_progress(
                 record, test, world, directory, terminal, stop_on_violation, crowding
@@ -138,7 +138,7 @@ def _run_with_progress(
 
     Return the run's problems, and a `PhaseRecorder` that knows when each phase began.
     """
-    progress = Progress(test.name, test.nemesis.marks, terminal)
+    progress = ProgressDisplay(test.name, test.nemesis.marks, terminal)
     if isinstance(world, ConfigurableWorld):
         world.tell = progress.print_line
     phases = PhaseRecorder(progress)

@@ -150,9 +150,9 @@ def _warm_up_workload_checkers(workload: str) -> None:
     from splitbrain.harness.run.checking import check_and_write_results
     from splitbrain.harness.run.loop import run_synchronously
     from splitbrain.harness.run.progress import PhaseRecorder
-    from splitbrain.harness.simulation.sweep import Plan
+    from splitbrain.harness.simulation.sweep import SweepPlan
 
-    plan = Plan(
+    plan = SweepPlan(
         workloads=(workload,),
         nemesis="none",
         system="memory",
@@ -178,7 +178,7 @@ def _warm_up_linearizability_search() -> None:
     from splitbrain.harness.assembly import build_checkers, build_test
     from splitbrain.harness.history import History, Op
     from splitbrain.harness.run.checking import judge
-    from splitbrain.harness.simulation.sweep import Plan
+    from splitbrain.harness.simulation.sweep import SweepPlan
 
     steps = [("write", 1, 1), ("write", 1, 1), ("write", 2, 2), ("read", None, 1)]
     ops: list[Op] = []
@@ -186,7 +186,7 @@ def _warm_up_linearizability_search() -> None:
         ops.append(Op(len(ops), len(ops), "invoke", process, f, "x", asked))
         ops.append(Op(len(ops), len(ops), "ok", process, f, "x", answered))
     test = build_test(
-        Plan(workloads=("register",), nemesis="none", system="memory").record("register", seed=1)
+        SweepPlan(workloads=("register",), nemesis="none", system="memory").record("register", seed=1)
     )
     judge(History(ops), build_checkers(test), [])
 

@@ -60,7 +60,7 @@ class FaultKind:
         return f"stop-{self.name}"
 
     @property
-    def isolates(self) -> bool:
+    def isolates_nodes(self) -> bool:
         """Whether the fault cuts off, kills or pauses specific nodes, and leaves the other nodes
         untouched."""
         return self.cuts or self.kills or self.pauses

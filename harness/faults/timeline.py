@@ -5,11 +5,11 @@ Rules
 -----
 1. A fault begins, and ends, somewhere between the two events of its operation. So the cluster's condition is
    known from one nemesis operation's completion to the next one's invocation. The time during an operation
-   belongs to no `Condition`.
+   belongs to no `ClusterCondition`.
 2. The record of a fault's kind (`harness.faults.kinds`) says what its values mean. The package `nemesis`
    documents their form. Any completion may also name the nodes that the operation `restarted`.
 3. While a fault lasts whose victims are not known, no node is known to run or to reach another
-   (`Condition.vague`).
+   (`ClusterCondition.vague`).
 4. Nothing is known after an operation that did not complete, or whose value has another form, as in a
    foreign history.
 5. A fault lasts no longer than its effect: any operation that starts a node ends that node's kill.
@@ -71,7 +71,7 @@ def is_fault(f: str) -> bool:
     return f.startswith(("start-", "stop-"))
 
 
-def is_start(f: str) -> bool:
+def is_fault_start(f: str) -> bool:
     """Return whether the operation name `f` starts a fault, as "start-kill" does."""
     return f.startswith("start-")
 
@@ -103,7 +103,7 @@ def parse_links(value: Any, field: str) -> frozenset[Link] | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
+class ClusterCondition:
     """The state of the cluster during one interval of a run: which links are cut, and which nodes are dead or
     paused."""
 
@@ -118,20 +118,20 @@ class Condition:
     """The active kinds of fault whose victims and times the history does not record."""
 
     @property
-    def whole(self) -> bool:
+    def is_fault_free(self) -> bool:
         """Whether no fault is active."""
         return not (self.cut or self.dead or self.paused or self.vague)
 
-    def running(self, nodes: Iterable[str]) -> list[str]:
+    def list_running_nodes(self, nodes: Iterable[str]) -> list[str]:
         return [node for node in nodes if node not in self.dead and node not in self.paused]
 
-    def components(self, nodes: Iterable[str]) -> Iterator[frozenset[str]]:
+    def find_connected_components(self, nodes: Iterable[str]) -> Iterator[frozenset[str]]:
         """Yield each group of running nodes that are connected, directly or through other nodes.
 
         A link that works in either direction connects two nodes. Yield nothing while a fault with unknown
         effects is active (`vague`).
         """
-        left = [] if self.vague else self.running(nodes)
+        left = [] if self.vague else self.list_running_nodes(nodes)
         while left:
             group = {left[0]}
             grown = True
@@ -175,15 +175,15 @@ class Fault:
         return _read_node_names(self.value, "nodes") or frozenset()
 
 
-def list_cluster_conditions(history: History) -> list[Condition]:
+def list_cluster_conditions(history: History) -> list[ClusterCondition]:
     """Return the successive states of the cluster: which links were cut, and which nodes were dead or paused.
 
     There is a gap between two states while a fault is starting or stopping, because the state is unknown
     then.
     """
     end_ns = int(history.time[-1]) if len(history) else 0
-    found: list[Condition] = []
-    current = Condition(0, end_ns)
+    found: list[ClusterCondition] = []
+    current = ClusterCondition(0, end_ns)
     for begun, _, after in _iter_fault_operations_with_state(history):
         found.append(replace(current, end_ns=begun.time))
         if after is None:
@@ -192,12 +192,14 @@ def list_cluster_conditions(history: History) -> list[Condition]:
     return [*found, replace(current, end_ns=max(end_ns, current.begin_ns))]
 
 
-def _iter_fault_operations_with_state(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
+def _iter_fault_operations_with_state(
+    history: History,
+) -> Iterator[tuple[Op, Op | None, ClusterCondition | None]]:
     """Yield (invocation, completion, cluster state afterwards) for each start and stop of a fault.
 
     The state is None if it is unknown.
     """
-    current: Condition | None = Condition(0, 0)
+    current: ClusterCondition | None = ClusterCondition(0, 0)
     for begun, completed in history.nemesis:
         if is_fault(begun.f):
             current = (
@@ -272,7 +274,7 @@ def list_injected_faults(history: History) -> list[Fault]:
     return [replace(one, leaders=_list_leader_changes_during_fault(leaders, one)) for one in found]
 
 
-def find_election_kills(history: History) -> Iterator[Fault]:
+def find_kills_that_forced_elections(history: History) -> Iterator[Fault]:
     """Yield a "kill" fault for each leader that the nemesis restarted in order to force an election.
 
     The nemesis does that for a fault that must strike during an election. The history has no `start-kill` for
@@ -300,7 +302,7 @@ def list_effective_faults(history: History) -> list[Fault]:
     ]
 
 
-def _has_lasted_long_enough_to_matter(fault: Fault, known: Iterable[Condition]) -> bool:
+def _has_lasted_long_enough_to_matter(fault: Fault, known: Iterable[ClusterCondition]) -> bool:
     effects, length = fault.effects, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
@@ -337,7 +339,7 @@ def _copy_fault_with_end_time(fault: Fault, begun: Op, stop_completion: Op | Non
     return replace(fault, end_ns=begun.time, value=value)
 
 
-def _is_fault_still_active(fault: Fault, condition: Condition) -> bool:
+def _is_fault_still_active(fault: Fault, condition: ClusterCondition) -> bool:
     """Return whether the fault is still in effect when the cluster is in the state `condition`.
 
     A kill or pause is over once none of its nodes is dead or paused, respectively. For other faults the
@@ -361,12 +363,12 @@ def _list_leader_changes_during_fault(
     return tuple(declared)
 
 
-def compute_next_condition(current: Condition, completed: Op) -> Condition | None:
+def compute_next_condition(current: ClusterCondition, completed: Op) -> ClusterCondition | None:
     """Return the state of the cluster after a fault was started or stopped, given the state `current` before.
 
     `completed` is that operation's completion. Return None if the new state cannot be derived from it.
     """
-    value, starts = completed.value, is_start(completed.f)
+    value, starts = completed.value, is_fault_start(completed.f)
     if completed.error is not None or not isinstance(value, dict):
         return None
     kind = get_fault_kind(parse_fault_name(completed.f), value if starts else None)
@@ -388,7 +390,7 @@ def compute_next_condition(current: Condition, completed: Op) -> Condition | Non
         dead, paused = frozenset() if kind.stop_starts == "all" else dead - nodes, paused - nodes
     elif starts and isinstance(leader := value.get("leader"), str):  # it is killed to cause an election
         paused -= {leader}
-    return Condition(completed.time, current.end_ns, cut, dead, paused, vague)
+    return ClusterCondition(completed.time, current.end_ns, cut, dead, paused, vague)
 
 
 def find_last_heal_time_ns(history: History) -> int | None:
@@ -398,11 +400,11 @@ def find_last_heal_time_ns(history: History) -> int | None:
     """
     known = list_cluster_conditions(history)
     faults = [pair for pair in history.nemesis if is_fault(pair[0].f)]
-    if len(known) != len(faults) + 1 or not known[-1].whole:
+    if len(known) != len(faults) + 1 or not known[-1].is_fault_free:
         return None
     heal = known[-1].begin_ns
     for condition in reversed(known):
-        if not condition.whole:
+        if not condition.is_fault_free:
             break
         heal = condition.begin_ns
     return heal
@@ -415,7 +417,7 @@ def find_first_non_link_fault(history: History) -> Op | None:
     Return None if there is no such operation.
     """
     for begun, completed in history.nemesis:
-        if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
+        if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_fault_start(begun.f)):
             continue
         restarted = completed is not None and _read_node_names(completed.value, "restarted")
         if restarted or not get_fault_kind(parse_fault_name(begun.f)).affects_only_links:
@@ -441,7 +443,7 @@ class RestartIndex:
             if not is_fault(begun.f):  # Jepsen's `kill`, `start` and others
                 self._unseen.append((begun.index, end))
                 continue
-            starts = is_start(begun.f)
+            starts = is_fault_start(begun.f)
             kind = get_fault_kind(parse_fault_name(begun.f), (value or {}) if starts else None)
             nodes = _read_node_names(value, "nodes")
             if kind.restarts == "during the operation" or _read_node_names(value, "restarted"):

@@ -96,7 +96,7 @@ _NO_SHAPE = frozenset(
 """The fields of a network fault's value that are not fields of `Shape`."""
 
 
-def find_value_error(f: str, value: Any, nodes: Collection[str]) -> str | None:
+def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | None:
     """Validate the value of the fault operation `f`, and return an error message, or None if it is valid.
 
     For example, it is an error to cut a link to a node that is not in `nodes`. A value that only names a

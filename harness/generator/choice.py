@@ -23,7 +23,7 @@ from splitbrain.harness.generator.core import (
     Thread,
     lift,
     replace_generator_at,
-    update_all,
+    update_generators,
 )
 from splitbrain.harness.history import NEMESIS, Op
 
@@ -82,7 +82,7 @@ class _AnyOfGenerator(msgspec.Struct, frozen=True):
         )
 
     def update(self, context: Context, event: Op) -> Generator:
-        sources = update_all(self.sources, context, event)
+        sources = update_generators(self.sources, context, event)
         return self if sources is self.sources else _AnyOfGenerator(sources, self.ends)
 
 
@@ -143,7 +143,7 @@ class _FlipFlopGenerator(msgspec.Struct, frozen=True):
         return step[0], _FlipFlopGenerator(sources, (self.turn + 1) % len(sources))
 
     def update(self, context: Context, event: Op) -> Generator:
-        sources = update_all(self.sources, context, event)
+        sources = update_generators(self.sources, context, event)
         return self if sources is self.sources else _FlipFlopGenerator(sources, self.turn)
 
 

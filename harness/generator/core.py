@@ -286,7 +286,7 @@ def lift(source: Source) -> Generator:
     if source is None:
         return EXHAUSTED
     if isinstance(source, Operation):
-        return Once(source)
+        return SingleOperationGenerator(source)
     if is_generator(source):
         return source
     if isinstance(source, str | bytes | dict):
@@ -329,7 +329,7 @@ class Exhausted(msgspec.Struct, frozen=True):
 EXHAUSTED = Exhausted()
 
 
-class Once(msgspec.Struct, frozen=True):
+class SingleOperationGenerator(msgspec.Struct, frozen=True):
     """A generator that emits one operation."""
 
     operation: Operation
@@ -476,7 +476,7 @@ def replace_generator_at(
     return (*sources[:index], source, *sources[index + 1 :])
 
 
-def update_all(sources: tuple[Generator, ...], context: Context, event: Op) -> tuple[Generator, ...]:
+def update_generators(sources: tuple[Generator, ...], context: Context, event: Op) -> tuple[Generator, ...]:
     """Call `update` on each generator, and return the updated generators.
 
     If none of them has changed, return the original tuple.

@@ -1,7 +1,8 @@
 """Run a generator in virtual time, without a cluster.
 
-`quick`, `perfect` and `imperfect` simulate common systems, as in `jepsen.generator.test`. `simulate` accepts
-a custom one. Each returns the events that a run would record, without waiting in real time.
+`simulate_instant_successes`, `simulate_successes` and `simulate_mixed_outcomes` simulate common systems, as
+in `jepsen.generator.test`. `simulate` accepts a custom one. Each returns the events that a run would record,
+without waiting in real time.
 """
 
 from __future__ import annotations
@@ -108,12 +109,14 @@ def _make_completion(invocation: Op, latency: int, outcome: OpType) -> Op:
     return Op(0, time, kind, invocation.process, invocation.f, invocation.key, invocation.value)
 
 
-def quick(source: Source, *, concurrency: int = 3, seed: int = 45100, limit: int = 1_000_000) -> list[Op]:
+def simulate_instant_successes(
+    source: Source, *, concurrency: int = 3, seed: int = 45100, limit: int = 1_000_000
+) -> list[Op]:
     """Simulate the source against a system in which every operation succeeds instantly."""
-    return perfect(source, latency=0, concurrency=concurrency, seed=seed, limit=limit)
+    return simulate_successes(source, latency=0, concurrency=concurrency, seed=seed, limit=limit)
 
 
-def perfect(
+def simulate_successes(
     source: Source,
     *,
     latency: int = 10,
@@ -131,7 +134,7 @@ def perfect(
     )
 
 
-def imperfect(
+def simulate_mixed_outcomes(
     source: Source,
     *,
     latency: int = 10,

@@ -19,7 +19,7 @@ from splitbrain.harness.generator.core import (
     Step,
     lift,
     replace_generator_at,
-    update_all,
+    update_generators,
 )
 from splitbrain.harness.history import Op
 
@@ -144,7 +144,7 @@ class _TimedRotationGenerator(msgspec.Struct, frozen=True):
         return PENDING
 
     def update(self, context: Context, event: Op) -> Generator:
-        sources = update_all(self.sources, context, event)
+        sources = update_generators(self.sources, context, event)
         return (
             self if sources is self.sources else _TimedRotationGenerator(self.durations, sources, self.start)
         )

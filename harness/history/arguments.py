@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--limit", action="append", default=[], metavar="NAME=VALUE", help=limits.OPTION_HELP)
 
 
-def read_options(arguments: argparse.Namespace, model_functions: Collection[str] = ()) -> ReadOptions:
+def build_read_options(arguments: argparse.Namespace, model_functions: Collection[str] = ()) -> ReadOptions:
     """Build `ReadOptions` from the parsed command-line arguments."""
     fields: dict[str, list[str]] = {}
     for role, name in arguments.field:

@@ -187,7 +187,7 @@ class _DecompressedStream(io.RawIOBase):
         super().close()
 
 
-def open_unpacked(path: str | Path) -> io.BufferedReader:
+def open_decompressed(path: str | Path) -> io.BufferedReader:
     """Open a file for reading, decompress it if it is gzipped, and skip a UTF-8 byte-order mark.
 
     Opening and reading can raise BrokenHistory, LimitExceeded and OSError.
@@ -209,7 +209,7 @@ def refuse_decompression_bomb(path: Path) -> None:
     memory.
     """
     if path.is_file() and not is_uncompressed_file(path):
-        with open_unpacked(path) as file:
+        with open_decompressed(path) as file:
             head = file.read(1 << 20)
             if len(zlib.compress(head)) * limits.ORDINARY_COMPRESSION < len(head):
                 while file.read(1 << 20):

@@ -36,7 +36,7 @@ from splitbrain.harness.history import (
     json_text,
     native,
 )
-from splitbrain.harness.history.files import open_unpacked
+from splitbrain.harness.history.files import open_decompressed
 from splitbrain.harness.history.json_array import write_json
 from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
 from splitbrain.harness.history.roles import ROLES
@@ -46,10 +46,10 @@ __all__ = [
     "WRITERS",
     "ReadOptions",
     "detect",
-    "open_unpacked",
+    "open_decompressed",
     "opened",
     "read",
-    "read_with",
+    "read_with_options",
     "write_edn",
     "write_json",
 ]
@@ -91,10 +91,10 @@ def read(
     names = {role: [one] if isinstance(one, str) else one for role, one in (fields or {}).items()}
     for role in names.keys() - set(ROLES):
         raise ValueError(f"no field {role!r}; there are {', '.join(ROLES)}")
-    return read_with(path, ReadOptions(keyed=keyed, fields=names, ignored=ignore), keep=keep)
+    return read_with_options(path, ReadOptions(keyed=keyed, fields=names, ignored=ignore), keep=keep)
 
 
-def read_with(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
+def read_with_options(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
     """Read the history in a file or in a run's directory. Like `read`, but it takes a `ReadOptions`."""
     with _pause_garbage_collection():
         return _copy_written_values_to_invocations(
@@ -240,4 +240,4 @@ def _copy_written_values_to_invocations(history: History) -> History:
 
 
 # Earlier names.
-opened = open_unpacked
+opened = open_decompressed

@@ -6,8 +6,8 @@ timestamps can be trusted if they never go back within a process.
 A coarse clock gives many events the same timestamp. If several processes each complete one operation and
 invoke another at one timestamp, no total order expresses exactly what is known, namely that each process ran
 sequentially. `order_by_time` then picks an arbitrary order, or the opposite one with `other`.
-`order_with_ties_concurrent` assumes less than is known: that all these operations overlap. A violation in the
-loose order is a violation in every order (`checkers.coarse_clocks`).
+`order_treating_ties_as_concurrent` assumes less than is known: that all these operations overlap. A violation
+in the loose order is a violation in every order (`checkers.coarse_clocks`).
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def order_by_time(
     return np.lexsort((place, turn, rank, time))
 
 
-def order_with_ties_concurrent(
+def order_treating_ties_as_concurrent(
     time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8]
 ) -> Order:
     """Return an order of the events that treats operations as concurrent if their timestamps are tied.

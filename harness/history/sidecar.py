@@ -29,7 +29,7 @@ from splitbrain.harness.history.columns import (
     build_value_columns,
     make_empty_version_column,
 )
-from splitbrain.harness.history.stored import Events, Rows, describe_truncated_line
+from splitbrain.harness.history.stored import Events, LazyEventList, describe_truncated_line
 
 _MAGIC = b"splitbrain columns 1 "
 _FIRST_LINE = len(_MAGIC) + len("01234567\n")
@@ -167,7 +167,9 @@ def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     values = Values(
         arrays["kind"].astype(np.int8), _widen_integers(arrays["first"]), _widen_integers(arrays["second"])
     )
-    return Events(Rows(history, start), columns, start, values, partner=_widen_integers(arrays["partner"]))
+    return Events(
+        LazyEventList(history, start), columns, start, values, partner=_widen_integers(arrays["partner"])
+    )
 
 
 def _narrow_integers(array: NDArray[Any]) -> NDArray[Any]:

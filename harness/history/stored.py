@@ -54,7 +54,7 @@ class Events:
     """The index of the other event of each operation. None if the events are not yet paired and validated."""
 
 
-class Rows(Sequence[Op]):
+class LazyEventList(Sequence[Op]):
     """The events in a file of JSON lines, decoded on demand."""
 
     def __init__(self, path: Path, start: NDArray[np.int64]) -> None:
@@ -82,7 +82,7 @@ class Rows(Sequence[Op]):
         return iter(self._load_all())
 
     def __eq__(self, other: object) -> bool:
-        return self._load_all() == (other._load_all() if isinstance(other, Rows) else other)
+        return self._load_all() == (other._load_all() if isinstance(other, LazyEventList) else other)
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -200,4 +200,4 @@ def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Eve
         keys=list(keys),
         nodes=list(nodes),
     )
-    return Events(Rows(path, scanned.start), columns, scanned.start, values, index=scanned.number)
+    return Events(LazyEventList(path, scanned.start), columns, scanned.start, values, index=scanned.number)

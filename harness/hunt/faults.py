@@ -99,7 +99,7 @@ class _FaultSampler:
         self._random = random
         self._has_peers = has_peers
         self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
-        self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates]
+        self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates_nodes]
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
         self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
 
@@ -208,7 +208,7 @@ class _FaultSampler:
         to serve requests.
         """
         duration, quiet = self._random.choice(durations), self._random.choice(quiets)
-        isolating = sum(get_fault_kind(name.partition(":")[0]).isolates for name in names)
+        isolating = sum(get_fault_kind(name.partition(":")[0]).isolates_nodes for name in names)
         return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
     def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
@@ -230,7 +230,7 @@ class _FaultSampler:
     def _add_random_target(self, kind: str) -> str:
         if kind == MEMBERSHIP.name:
             return kind + (self._random.choice(_CHANGES) if self._has_peers else ":restart")
-        if get_fault_kind(kind).isolates and self._has_peers:
+        if get_fault_kind(kind).isolates_nodes and self._has_peers:
             return kind + self._random.choice(["", "", ":leader", ":one"])
         return kind
 
@@ -250,7 +250,7 @@ def _get_fault_weight(name: str) -> int:
     kill, because it has a similar effect and needs a more expensive disk.
     """
     kind = get_fault_kind(name)
-    if kind.isolates:
+    if kind.isolates_nodes:
         return 2 if kind.loses_unsynced else 4
     return 3 if kind.operator_action else 1
 

@@ -16,7 +16,7 @@ from splitbrain.harness.hunt.obstacles import HuntAborted
 from splitbrain.harness.hunt.space import build_placeholder_trials, build_trial_space
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.plan import Plan, PlanError
-from splitbrain.harness.night.process import Machines
+from splitbrain.harness.night.process import WorkerPool
 from splitbrain.harness.options import WrongOption, get_option_value, parse_options
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store import Outcome, night
@@ -48,7 +48,7 @@ def list_entries_for_trust_check(writer: RecordWriter) -> Iterator[EntryRecord]:
 
 
 def run_unfinished_hunts(
-    writer: RecordWriter, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
+    writer: RecordWriter, root: Path, machines: WorkerPool, say: Callable[[str], None], *, is_local: bool
 ) -> list[Outcome]:
     """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
 
@@ -79,7 +79,7 @@ def _has_started_any_trial(record: NightRecord) -> bool:
 
 
 def _run_hunt(
-    writer: RecordWriter, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
+    writer: RecordWriter, root: Path, machines: WorkerPool, say: Callable[[str], None], *, is_local: bool
 ) -> None:
     record, hunt = writer.record, writer.record.hunt
     if hunt is None:

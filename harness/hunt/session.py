@@ -15,7 +15,7 @@ from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import AdaptiveLocalPool
-from splitbrain.harness.night.process import FixedLocalPool, Machines
+from splitbrain.harness.night.process import FixedLocalPool, WorkerPool
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.store.night import HuntRecord, NightRecord, PlanRecord, RecordWriter
 
@@ -39,7 +39,7 @@ def create_hunt_record(
 
 
 def run_hunt(
-    writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines, say: Callable[[str], None]
+    writer: RecordWriter, space: TrialSpace, root: Path, machines: WorkerPool, say: Callable[[str], None]
 ) -> None:
     """Run a hunt's trials until its time budget is spent, and pass each line of progress to `say`.
 

@@ -6,7 +6,7 @@ Rules
 2. The user's options are never drawn.
 3. A trial has a few kinds of fault and a subset of the settings, because some features hide the bugs of
    others (Groce et al., "Swarm Testing", ISSTA 2012).
-4. Faults that no system promises to survive (`nemesis.list_unsurvivable_factories`) are not drawn.
+4. Faults that no system promises to survive (`nemesis.list_unsurvivable_fault_factories`) are not drawn.
 5. The first trial has no drawn setting, and the second has all. So a system that does not start and a
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
 6. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).

@@ -46,7 +46,7 @@ def update(root: Path, *, again: bool = False) -> Path:
     Return the path of the store's main page, which shows the last night. With `again`, rewrite the pages of
     all recent nights, as is needed after reports were deleted.
     """
-    with digests.open_locked(root) as kept:
+    with digests.open_locked_digest_file(root) as kept:
         seen = nights.read_store(root, kept)
         try:
             _write_pages(seen, _list_nights_with_stale_pages(seen, again))

@@ -29,7 +29,7 @@ from typing import Literal, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.store import FAILED as FAILED
 from splitbrain.harness.store import KEPT
@@ -59,26 +59,26 @@ class Bug:
     system: str
     symptom: str
     status: Status
-    runs: Sequence[Digest]
+    runs: Sequence[RunSummary]
     """The night's runs that have this bug as their cause."""
     signs: Sequence[str]
     """The other symptoms of those runs."""
-    first: Digest
+    first: RunSummary
     """The first run that showed the bug since its last fix."""
-    before: Digest | None
+    before: RunSummary | None
     """The last run before `first` that could have shown the bug."""
-    last: Digest
+    last: RunSummary
     """The last run that showed it."""
     seen: int
     tried: int
     """How many runs from `first` to `last` could have shown the bug. `seen` of them did."""
-    silent: Digest | None
+    silent: RunSummary | None
     """The first run after `last` that could have shown the bug."""
     quiet: int
     """How many runs after `last` could have shown the bug."""
     chance: float
     """The probability of that many clean runs if the bug were still there."""
-    lately: Sequence[tuple[Digest, bool]]
+    lately: Sequence[tuple[RunSummary, bool]]
     """The last runs that could show it, and whether they did."""
     fixed_in: str
     """The night in which the bug was declared fixed, or ""."""
@@ -118,7 +118,7 @@ def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
     return sorted(found, key=_bug_sort_key)
 
 
-def _should_drop_inconclusive_reason(doubt: Bug, since: Sequence[Digest]) -> bool:
+def _should_drop_inconclusive_reason(doubt: Bug, since: Sequence[RunSummary]) -> bool:
     """Return whether the index should stop listing `doubt`, a reason why earlier runs were inconclusive.
 
     The reason is dropped if no run of the current night had it. A failed set-up is also dropped once the same
@@ -175,7 +175,7 @@ def _count_passes_needed_to_confirm_fix(seen: int, tried: int, quiet: int) -> in
 
 
 def _build_bug(
-    system: str, symptom: str, runs: Sequence[Digest], hits: IntArray, tries: IntArray, night: Night
+    system: str, symptom: str, runs: Sequence[RunSummary], hits: IntArray, tries: IntArray, night: Night
 ) -> Bug:
     """Build the `Bug` for one kind of failure (`symptom`) of one system, with its status after `night`.
 

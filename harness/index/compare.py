@@ -16,7 +16,7 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.index import digests, figures, words
 from splitbrain.harness.index.bugs import CHANCE, FAILED
-from splitbrain.harness.index.digests import FIGURES, Digest
+from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.nights import StoreSnapshot
 
 REPORTED_FACTOR = 1.2
@@ -32,7 +32,7 @@ class ComparedRuns:
     """One side of a comparison: a set of runs with a name."""
 
     name: str
-    runs: Sequence[Digest]
+    runs: Sequence[RunSummary]
 
 
 def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
@@ -72,7 +72,7 @@ def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
     )
 
 
-def _read_digest(folder: Path) -> Digest:
+def _read_digest(folder: Path) -> RunSummary:
     run = folder.resolve()
     try:
         results = store.read_results(folder)
@@ -105,11 +105,11 @@ def _describe_compared_runs(one: ComparedRuns) -> str:
     return f"{one.name} ({words.pluralize(len(one.runs), 'run')})"
 
 
-_Runs = Mapping[tuple[str, ...], Sequence[Digest]]
+_Runs = Mapping[tuple[str, ...], Sequence[RunSummary]]
 
 
-def _group_by_series(runs: Sequence[Digest]) -> _Runs:
-    found: defaultdict[tuple[str, ...], list[Digest]] = defaultdict(list)
+def _group_by_series(runs: Sequence[RunSummary]) -> _Runs:
+    found: defaultdict[tuple[str, ...], list[RunSummary]] = defaultdict(list)
     for run in runs:
         found[run.series].append(run)
     return found
@@ -161,7 +161,7 @@ def fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float
     return sum(way for way in ways if way <= ways[seen]) / comb(total, hits)
 
 
-def _compare_metrics(old: Sequence[Digest], new: Sequence[Digest]) -> Iterator[str]:
+def _compare_metrics(old: Sequence[RunSummary], new: Sequence[RunSummary]) -> Iterator[str]:
     before, after = figures.compute_median_metrics(old), figures.compute_median_metrics(new)
     for key in sorted(before.keys() & after.keys()):
         for name, (label, _) in FIGURES.items():

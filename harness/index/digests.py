@@ -33,7 +33,7 @@ _DISTINGUISHING = ("--reads=", "--datacenters=", "--nodes=", "--servers=", "--se
 _SUMMARY_LENGTH_MAX = 400
 
 
-class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
+class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """The summary of one run, as stored in one line of the store's runs.jsonl."""
 
     format: int | None = None
@@ -82,11 +82,11 @@ FIGURES = {
 heal until every node serves, and "detection" the longest time until a failure was noticed."""
 
 
-def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> Digest:
+def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> RunSummary:
     """Return a run's summary for runs.jsonl. `run` is its directory in the store, and `night` its night."""
     if _is_legacy_verdict_on_allowed_stale_reads(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
-    return Digest(
+    return RunSummary(
         format=formats.DIGEST,
         run=run,
         night=night,
@@ -189,7 +189,7 @@ class DigestFile:
         self.by_run = {one.run: one for one in _decode_lines(path, file.read())}
         """The digests that the file had when it was opened."""
 
-    def add(self, new: Iterable[Digest]) -> None:
+    def add(self, new: Iterable[RunSummary]) -> None:
         """Append digests to the file. Raises OSError, in which case some may have been written."""
         lines = b"".join(msgspec.json.encode(one) + b"\n" for one in new)
         if not lines:
@@ -204,7 +204,7 @@ class DigestFile:
 
 
 @contextmanager
-def open_locked(root: Path) -> Iterator[DigestFile]:
+def open_locked_digest_file(root: Path) -> Iterator[DigestFile]:
     """Open the store's runs.jsonl for appending, and hold its lock within the `with` block. Raises
     StoreError.
     """
@@ -223,7 +223,7 @@ def open_locked(root: Path) -> Iterator[DigestFile]:
         raise store.make_unwritable_error(path, error) from error
 
 
-def read(root: Path) -> dict[str, Digest]:
+def read(root: Path) -> dict[str, RunSummary]:
     """Return the run summaries in the store's runs.jsonl, keyed by run directory. Raises StoreError.
 
     The file is read without taking its lock.
@@ -237,10 +237,10 @@ def read(root: Path) -> dict[str, Digest]:
         raise StoreError(f"{path}: {error.strerror}") from error
 
 
-_decoder = msgspec.json.Decoder(Digest)
+_decoder = msgspec.json.Decoder(RunSummary)
 
 
-def _decode_lines(path: Path, lines: bytes) -> list[Digest]:
+def _decode_lines(path: Path, lines: bytes) -> list[RunSummary]:
     """Decode the lines of runs.jsonl into digests, skipping damaged lines. Raises NewerFormat."""
     try:
         found = _decoder.decode_lines(lines)

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from splitbrain.harness.index.digests import FIGURES, Digest
+from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.nights import Night
 
 SHOWN = 60
@@ -61,11 +61,11 @@ class MetricSeries:
         return high != (self.figure in _BETTER_HIGH) if high or low else None
 
 
-def get_series_key(run: Digest) -> Key:
+def get_series_key(run: RunSummary) -> Key:
     return run.system, run.world, run.workload, run.options
 
 
-def compute_median_metrics(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
+def compute_median_metrics(runs: Sequence[RunSummary]) -> dict[Key, dict[str, float]]:
     """Group the runs by system, world, workload and options, and return each metric's median in each
     group."""
     found: defaultdict[Key, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.index.bugs import FAILED
-from splitbrain.harness.index.digests import Digest, format_test_defining_options
+from splitbrain.harness.index.digests import RunSummary, format_test_defining_options
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.run.checking import WEIGHT
@@ -22,11 +22,11 @@ LOOKED_BACK = 10
 class Cell:
     """One cell of the outcome table: the recent results of one workload under one nemesis."""
 
-    runs: Sequence[Digest]
+    runs: Sequence[RunSummary]
     """The present night's runs, the most severe outcome first."""
     entry: EntryRecord | None
     """The planned entry, if it has produced no run with a verdict."""
-    earlier: Digest | None
+    earlier: RunSummary | None
     """The last run before this night."""
     lately: Sequence[Outcome]
     """The outcomes in the recent nights, including this one, the oldest first."""
@@ -69,8 +69,8 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
     """
     if not nights:
         return []
-    tonight: defaultdict[_Series, list[Digest]] = defaultdict(list)
-    earlier: defaultdict[_Series, list[Digest]] = defaultdict(list)
+    tonight: defaultdict[_Series, list[RunSummary]] = defaultdict(list)
+    earlier: defaultdict[_Series, list[RunSummary]] = defaultdict(list)
     for night in nights[-LOOKED_BACK:]:
         for run in night.runs:
             (tonight if night is nights[-1] else earlier)[run.series].append(run)
@@ -89,7 +89,7 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
     return sorted(found, key=lambda grid: _severity_sort_key(cell for row in grid.rows for cell in row.cells))
 
 
-def _build_cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Sequence[Digest]) -> Cell:
+def _build_cell(runs: Sequence[RunSummary], entry: EntryRecord | None, before: Sequence[RunSummary]) -> Cell:
     return Cell(
         runs=sorted(runs, key=lambda run: WEIGHT.index(run.outcome)),
         entry=None if runs else entry,

@@ -10,7 +10,7 @@ from xml.etree.ElementTree import Element, SubElement
 
 from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import FAILED
-from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.view import NightView
 from splitbrain.harness.store import KEPT
 
@@ -40,7 +40,7 @@ def format_junit(view: NightView) -> str:
     return ElementTree.tostring(suites, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _add_test_case(suite: Element, run: Digest, names: Counter[str]) -> None:
+def _add_test_case(suite: Element, run: RunSummary, names: Counter[str]) -> None:
     name = _sanitize_for_xml(words.format_run_label(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name

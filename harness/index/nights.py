@@ -25,7 +25,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.index import digests
-from splitbrain.harness.index.digests import Digest, DigestFile
+from splitbrain.harness.index.digests import DigestFile, RunSummary
 from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
@@ -69,7 +69,7 @@ class Night:
     """The runs of a night, ordered by start time."""
 
     name: str
-    runs: list[Digest] = field(default_factory=list)
+    runs: list[RunSummary] = field(default_factory=list)
 
     @property
     def began(self) -> datetime:
@@ -160,13 +160,13 @@ def _list_nights_with_pages(root: Path) -> frozenset[str]:
 
 
 def _read_new_runs(
-    root: Path, there: frozenset[str], known: dict[str, Digest]
-) -> tuple[list[Digest], list[UncheckedRun]]:
+    root: Path, there: frozenset[str], known: dict[str, RunSummary]
+) -> tuple[list[RunSummary], list[UncheckedRun]]:
     """Read the runs in `there` that have no summary in `known`. Both are keyed by run directory.
 
     Return two lists: summaries of the runs that have a verdict, and the runs that have none.
     """
-    new: list[Digest] = []
+    new: list[RunSummary] = []
     unjudged: list[UncheckedRun] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
     find_night = _make_run_to_night_lookup(root, known.values()) if unread else None
@@ -212,7 +212,7 @@ def _describe_run_progress(history: Path) -> str:
         return ""
 
 
-def _make_run_to_night_lookup(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
+def _make_run_to_night_lookup(root: Path, known: Iterable[RunSummary]) -> Callable[[str], str]:
     """Return a function that takes a run's directory, and returns the name of the night it belongs to.
 
     `known` has the runs that are already indexed. Call the function for the other runs in the order of their

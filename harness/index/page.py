@@ -8,7 +8,7 @@ from itertools import groupby
 from pathlib import Path
 
 from splitbrain.harness.index import words
-from splitbrain.harness.index.digests import FIGURES, Digest
+from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.nights import PAGE, Night, StoreSnapshot
 from splitbrain.harness.index.view import NightView, suggest_command
@@ -34,7 +34,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
     word, tone, why = words.build_headline(view)
     root, up = view.store.root, "../../" if within else ""
 
-    def find_report_url(run: Digest) -> str | None:
+    def find_report_url(run: RunSummary) -> str | None:
         return find_report_url_for_directory(run.run)
 
     def find_report_url_for_directory(run: str | None) -> str | None:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from splitbrain.harness import store
 from splitbrain.harness.index import figures, grid, hunt, nights
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
-from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import Grid
 from splitbrain.harness.index.nights import Night, StoreSnapshot, UncheckedRun
@@ -45,7 +45,7 @@ class NightView:
     """The hunts of the night's plan."""
 
     @property
-    def runs(self) -> Sequence[Digest]:
+    def runs(self) -> Sequence[RunSummary]:
         return self.nights[-1].runs if self.nights else ()
 
 

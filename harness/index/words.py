@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from splitbrain.harness.index.bugs import Bug, Status
-from splitbrain.harness.index.digests import FIGURES, Digest
+from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import Cell
 from splitbrain.harness.index.hunt import summarize
@@ -136,7 +136,7 @@ _STATES: Mapping[State, str] = {
 }
 
 
-def format_outcome_counts(runs: Sequence[Digest]) -> str:
+def format_outcome_counts(runs: Sequence[RunSummary]) -> str:
     """Return a sentence such as "Of 12 runs 7 were valid, 4 failed and 1 was inconclusive." """
     if not runs:
         return "No run has come to a verdict."
@@ -228,11 +228,11 @@ def _describe_first_sighting(bug: Bug) -> str:
     return f" with {format_system_version(bug.first)}: {earlier} did not show it on {date}"
 
 
-def _format_version_suffix(run: Digest) -> str:
+def _format_version_suffix(run: RunSummary) -> str:
     return f" in {format_system_version(run)}" if run.version else ""
 
 
-def format_system_version(run: Digest) -> str:
+def format_system_version(run: RunSummary) -> str:
     """Return the system and its version, such as "memory 1.3"; only the system if the version is unknown."""
     return f"{run.system} {run.version}".rstrip()
 
@@ -302,7 +302,7 @@ def format_check_command(view: NightView, one: UncheckedRun) -> str:
     return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 
 
-def format_run_label(run: Digest) -> str:
+def format_run_label(run: RunSummary) -> str:
     """Return a label with the run's workload, nemesis and options: "set, partition, --reads=stale"."""
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
 

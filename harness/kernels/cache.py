@@ -185,7 +185,7 @@ def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
     return decorate
 
 
-class Compilation(event.Listener):
+class CompilationTimeTracker(event.Listener):
     """A Numba listener that tracks the time spent compiling.
 
     A caller that waits for a compiling child process calls `on_start` and `on_end` itself.
@@ -234,7 +234,7 @@ class Compilation(event.Listener):
     waits = is_compiling
 
 
-COMPILATION = Compilation()
+COMPILATION = CompilationTimeTracker()
 """The compilation listener of this process."""
 
 event.register("numba:compile", COMPILATION)  # type: ignore[no-untyped-call]

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.night.fork_server import ForkServer
-from splitbrain.harness.night.process import FixedLocalPool, Process
+from splitbrain.harness.night.process import FixedLocalPool, LocalWorkerProcess
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.workers import capacity, load
 
@@ -32,7 +32,7 @@ class AdaptiveLocalPool:
     """The local machine as a pool of workers for a hunt. It runs more trials at once while it has spare
     capacity.
 
-    Implements `harness.night.process.Machines`.
+    Implements `harness.night.process.WorkerPool`.
     """
 
     def __init__(self, workloads: Sequence[str], jobs: int | None = None) -> None:
@@ -42,7 +42,7 @@ class AdaptiveLocalPool:
         self._is_fixed = jobs is not None
         self._least = FixedLocalPool(jobs).count_slots()
         self._cores = capacity.count_usable_cores()
-        self._workers: list[Process] = []
+        self._workers: list[LocalWorkerProcess] = []
         self._samples = deque([load.sample_cpu_counters()])
         self._last_start = -math.inf
         self._server: ForkServer | None = None
@@ -67,20 +67,20 @@ class AdaptiveLocalPool:
             and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
         )
 
-    def start_worker(self, job: Job, output: Path) -> Process:
+    def start_worker(self, job: Job, output: Path) -> LocalWorkerProcess:
         if job.trial is not None:
             job.trial.is_overbooked = self._is_fixed and self._least > self._cores
         self._workers.append(self._spawn_process(job, output))
         self._last_start = load.sample_cpu_counters().seconds
         return self._workers[-1]
 
-    def _spawn_process(self, job: Job, output: Path) -> Process:
+    def _spawn_process(self, job: Job, output: Path) -> LocalWorkerProcess:
         if sys.platform == "linux":  # the system libraries of macOS do not survive a fork
             self._server = self._server or ForkServer(job.entry.system, job.entry.world, self._workloads)
             with suppress(OSError):
-                return Process(job, output, self._server)
+                return LocalWorkerProcess(job, output, self._server)
             self.close()  # the next trial gets a new server
-        return Process(job, output)
+        return LocalWorkerProcess(job, output)
 
     def close(self) -> None:
         if self._server is not None:

@@ -24,7 +24,7 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.night.process import Process, mark_interrupted_if_running
+from splitbrain.harness.night.process import LocalWorkerProcess, mark_interrupted_if_running
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import dask
@@ -33,7 +33,7 @@ _POLL_SECONDS = 1.0
 """How often a worker checks whether its task was cancelled."""
 
 
-class Result(msgspec.Struct):
+class DaskJobResult(msgspec.Struct):
     """A Dask worker's result for one plan entry: the updated entry and an archive of its runs."""
 
     entry: EntryRecord
@@ -45,8 +45,8 @@ class _UnsafePathError(Exception):
     """An error for a Dask worker's result that contains a path outside the run's directory."""
 
 
-class Cluster:
-    """The workers of a Dask cluster. Implements `harness.night.process.Machines`."""
+class DaskWorkerPool:
+    """The workers of a Dask cluster. Implements `harness.night.process.WorkerPool`."""
 
     def __init__(self, address: str) -> None:
         """Connect to the Dask scheduler at `address`.
@@ -84,7 +84,7 @@ class RemoteWorker:
         self._heard = True
         self.stdout.read(1)  # waits until the pipe is closed; nothing is ever written
         try:
-            result = msgspec.msgpack.decode(self._future.result(), type=Result)
+            result = msgspec.msgpack.decode(self._future.result(), type=DaskJobResult)
         except Exception as error:  # any error of the worker becomes the entry's reason
             self._died = (
                 "stopped by Ctrl-C" if self._future.cancelled() else f"{type(error).__name__}: {error}"
@@ -110,7 +110,7 @@ class RemoteWorker:
         return self._died
 
 
-def _unpack_runs(result: Result, root: Path) -> None:
+def _unpack_runs(result: DaskJobResult, root: Path) -> None:
     """Extract the run directories in a worker's result into the store at `root`.
 
     If the store already has a directory with a run's name, a number is appended to the name.
@@ -173,7 +173,8 @@ def _check_path_stays_inside(name: str) -> str:
 
 
 def _run_job(asked: bytes) -> bytes:
-    """On a Dask worker, run the JSON-encoded `Job` in `asked`, and return its `Result` as MessagePack."""
+    """On a Dask worker, run the JSON-encoded `Job` in `asked`, and return its `DaskJobResult` as
+    MessagePack."""
     from distributed import get_worker
 
     worker: Any = get_worker()
@@ -182,7 +183,7 @@ def _run_job(asked: bytes) -> bytes:
     entry = job.entry
     with TemporaryDirectory(prefix="splitbrain-") as name:
         root = Path(name) / "store"
-        process = Process(msgspec.structs.replace(job, store=str(root)), Path(name) / "output")
+        process = LocalWorkerProcess(msgspec.structs.replace(job, store=str(root)), Path(name) / "output")
         wanted = True
         while True:
             if select.select([process.stdout], [], [], _POLL_SECONDS)[0]:
@@ -200,4 +201,4 @@ def _run_job(asked: bytes) -> bytes:
             for run in entry.runs:
                 if run.folder is not None:
                     archive.add(root / run.folder, run.folder)
-    return msgspec.msgpack.encode(Result(entry, packed.getvalue()))
+    return msgspec.msgpack.encode(DaskJobResult(entry, packed.getvalue()))

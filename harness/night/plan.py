@@ -400,7 +400,7 @@ def _check_nemesis(options: Options) -> None:
             *(["upgrade"] if get_option_value(options, "upgrade-to") else []),
         ]
     )
-    timing = nemesis.Timing(10.0, 1.0, 1.0)
+    timing = nemesis.FaultTiming(10.0, 1.0, 1.0)
     try:
         nemesis.build_package(
             get_option_value(options, "nemesis"),

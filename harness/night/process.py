@@ -53,7 +53,7 @@ class Worker(Protocol):
         ...
 
 
-class Machines(Protocol):
+class WorkerPool(Protocol):
     """A pool of local or remote workers that run a night's plan entries."""
 
     def count_slots(self) -> int:
@@ -66,7 +66,8 @@ class Machines(Protocol):
 
 
 class FixedLocalPool:
-    """The local machine as a pool that runs a fixed number of plan entries at once. Implements `Machines`."""
+    """The local machine as a pool that runs a fixed number of plan entries at once. Implements
+    `WorkerPool`."""
 
     def __init__(self, jobs: int | None = None) -> None:
         """Allow `jobs` entries at a time; by default one for each core, if there is enough memory."""
@@ -79,11 +80,11 @@ class FixedLocalPool:
     def count_slots(self) -> int:
         return self._room
 
-    def start_worker(self, job: Job, output: Path) -> Process:
-        return Process(job, output)
+    def start_worker(self, job: Job, output: Path) -> LocalWorkerProcess:
+        return LocalWorkerProcess(job, output)
 
 
-class Process:
+class LocalWorkerProcess:
     """A worker process on this machine. Implements `Worker`."""
 
     def __init__(self, job: Job, output: Path, server: ForkServer | None = None) -> None:

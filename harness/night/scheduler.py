@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. `Machines` decides how many entries run at once. A simulated entry has a low priority, because it does not
-   depend on real time. Two entries never share a host.
+1. `WorkerPool` decides how many entries run at once. A simulated entry has a low priority, because it does
+   not depend on real time. Two entries never share a host.
 2. The next entry is the first of the plan that fits in the remaining time, with two exceptions. After a
    failure on real processes, the matching simulated entry goes next, because it can be shrunk. And a
    simulated entry, which needs a processor all the time, is paired with a real one, which hardly does.
@@ -32,7 +32,7 @@ from typing import TextIO
 
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
-from splitbrain.harness.night.process import Machines, Worker, mark_interrupted_if_running
+from splitbrain.harness.night.process import Worker, WorkerPool, mark_interrupted_if_running
 from splitbrain.harness.night.work import Job, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
@@ -71,7 +71,7 @@ class Scheduler:
         self,
         writer: RecordWriter,
         root: Path,
-        machines: Machines,
+        machines: WorkerPool,
         *,
         drawn: Iterator[EntryRecord] | None = None,
         on_change: Callable[[int], None] = lambda number: None,

@@ -229,7 +229,7 @@ class EntryRunner:
     # --- In the simulator
 
     def _run_simulated_entry(self) -> None:
-        common = sweep.Plan.from_options(self._options, [self.entry.workload])
+        common = sweep.SweepPlan.from_options(self._options, [self.entry.workload])
         failed = self._find_failing_seed(common)
         swept = common.record(self.entry.workload, self.entry.seed if failed is None else failed.result.seed)
         again = msgspec.structs.replace(
@@ -243,7 +243,7 @@ class EntryRunner:
         ):
             self._shrink_failed_run(self._root / done.folder)
 
-    def _find_failing_seed(self, common: sweep.Plan) -> sweep.SeedResultWithHistory | None:
+    def _find_failing_seed(self, common: sweep.SweepPlan) -> sweep.SeedResultWithHistory | None:
         """Simulate the entry's seeds in order, and return the first run that fails.
 
         Return None if all seeds pass, or if the time runs out first.

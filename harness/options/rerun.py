@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
 
 TYPED = "splitbrain_typed"
-"""The attribute of pytest's options that holds the result of `recover_pytest_command`."""
+"""The attribute of pytest's options that holds the result of `reconstruct_pytest_command`."""
 
 
 def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
     """Return the argv that repeats the run. It starts with `prefix`, by default `splitbrain test`."""
     adjusted = os.environ.get(limits.VARIABLE)
     return [
-        *(prefix or build_command_prefix()),
+        *(prefix or build_splitbrain_test_argv()),
         *spec_to_arguments(spec),
         *([f"--limit={adjusted}"] if adjusted else []),
     ]
@@ -69,7 +69,7 @@ def build_isolated_pytest_arguments() -> list[str]:
     ]
 
 
-def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
+def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
     """Reconstruct the pytest command line from pytest's `arguments`, leaving out splitbrain's own options.
 
     With `load_plugin`, add `-p splitbrain.harness.plugin`, so that pytest accepts those options if they are
@@ -77,7 +77,7 @@ def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> li
     """
     ours = build_isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:
-        return [*build_command_prefix(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
+        return [*build_splitbrain_test_argv(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []
     return [
         *_find_script_command("pytest", "pytest"),
@@ -86,7 +86,7 @@ def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> li
     ]
 
 
-def build_command_prefix() -> list[str]:
+def build_splitbrain_test_argv() -> list[str]:
     """Return the argv prefix that invokes `splitbrain test` from the current directory."""
     return [*_find_script_command("splitbrain", "splitbrain.harness.cli"), "test"]
 

@@ -193,7 +193,7 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _encode_times(operations: series.Operations) -> dict[str, dict[str, str]]:
+def _encode_times(operations: series.OperationColumns) -> dict[str, dict[str, str]]:
     """Encode the operations' times for the page, in whole microseconds.
 
     `since` is the time since the previous operation's start, and `took` is the duration. Such small numbers

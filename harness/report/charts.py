@@ -34,7 +34,7 @@ from splitbrain.harness.report.formatting import format_duration
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-    from splitbrain.harness.store import MarkRecord
+    from splitbrain.harness.store import FaultChartStyleRecord
 
 MARKERS = ("circle", "square", "triangle", "diamond")
 """The scatter marker of each operation function, in order. Further functions share the last marker."""
@@ -49,10 +49,10 @@ _TIP = (
 
 def build_bokeh_document(
     seconds: float,
-    operations: series.Operations,
+    operations: series.OperationColumns,
     faults: Sequence[series.FaultInterval],
-    marks: Sequence[MarkRecord],
-    rates: series.Rates,
+    marks: Sequence[FaultChartStyleRecord],
+    rates: series.RateAndLatencySeries,
     bands: Sequence[series.ObservedStatusInterval],
     answers: Sequence[series.ObservedStatusInterval],
     offsets: series.Offsets,
@@ -113,7 +113,9 @@ def assign_datacenter_colours(bands: Sequence[series.ObservedStatusInterval]) ->
 class _ChartFactory:
     """A factory of charts that share one time range and shade the same faults."""
 
-    def __init__(self, span: Model, marks: Sequence[MarkRecord], fault_sources: list[Source]) -> None:
+    def __init__(
+        self, span: Model, marks: Sequence[FaultChartStyleRecord], fault_sources: list[Source]
+    ) -> None:
         self.span = span
         self.marks = marks
         self.fault_sources = fault_sources
@@ -144,7 +146,7 @@ class _ChartFactory:
         plot.grid.attributes["visible"] = False
         return plot
 
-    def draw_latency(self, operations: series.Operations) -> Figure:
+    def draw_latency(self, operations: series.OperationColumns) -> Figure:
         """Draw each operation's latency against the time of its completion."""
         took = operations.end - operations.start
         plot = self._new_figure(
@@ -167,7 +169,7 @@ class _ChartFactory:
         plot.add_tooltips(points, _TIP)
         return plot
 
-    def draw_latency_quantiles(self, rates: series.Rates) -> Figure:
+    def draw_latency_quantiles(self, rates: series.RateAndLatencySeries) -> Figure:
         finite = np.concatenate(
             [values[np.isfinite(values) & (values > 0)] for values in rates.quantiles.values()]
         )
@@ -183,7 +185,7 @@ class _ChartFactory:
             plot.add_glyph("Scatter", source, map_attributes_to_columns("x", "y"), tag=name, size=3)
         return plot
 
-    def draw_throughput(self, rates: series.Rates) -> Figure:
+    def draw_throughput(self, rates: series.RateAndLatencySeries) -> Figure:
         high = max(1.0, *(float(values.max()) for values in (rates.ok, rates.fail, rates.info)))
         plot = self._new_figure("rate", 190, _make_axis_range(0, high * 1.08), label="operations per second")
         edges = np.repeat(rates.edges, 2)[1:-1]
@@ -193,7 +195,7 @@ class _ChartFactory:
             plot.add_glyph("Line", source, map_attributes_to_columns("x", "y"), tag=outcome, line_width=width)
         return plot
 
-    def draw_timeline(self, operations: series.Operations) -> Figure:
+    def draw_timeline(self, operations: series.OperationColumns) -> Figure:
         """Draw one row per client thread, with a bar for each operation from invocation to completion."""
         count = len(operations.rows)
         height = int(min(max(count * 18, 160), max(480, count * 8))) + 44

@@ -82,7 +82,7 @@ class CycleStepDescription:
 
 
 @dataclass(frozen=True, slots=True)
-class Cycle:
+class CycleDiagram:
     width: float
     height: float
     boxes: list[Box]
@@ -91,7 +91,7 @@ class Cycle:
     words: list[CycleStepDescription]
 
 
-def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
+def lay_out(history: History | None, evidence: Evidence) -> CycleDiagram | None:
     """Compute a diagram of the cycle of transactions in the evidence. Return None if there is no cycle."""
     try:
         steps = msgspec.convert(evidence.details.get("cycle"), list[_RecordedCycleStep])
@@ -105,7 +105,7 @@ def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
         for step, name, following in zip(steps, names, [*names[1:], names[0]], strict=True)
     ]
     if not 2 <= len(words) <= BOXES_MAX:
-        return Cycle(0, 0, [], [], words)
+        return CycleDiagram(0, 0, [], [], words)
     lines = [_wrap_text(word.text) if len(words) <= WORDS_MAX else [] for word in words]
     characters = max(4, *(len(line) for each in lines for line in each)) if any(lines) else 4
     width = characters * CHARACTER_WIDTH + 2 * _PAD
@@ -125,7 +125,7 @@ def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
         for word, ends in zip(words, around, strict=True)
     ]
     bottom = max(y for _, y in centres) + height / 2 + 2 + (_BEND if len(words) == 2 else 0)
-    return Cycle(max(x for x, _ in centres) + width / 2 + 2, bottom, boxes, arrows, words)
+    return CycleDiagram(max(x for x, _ in centres) + width / 2 + 2, bottom, boxes, arrows, words)
 
 
 def _name_transactions(history: History | None, steps: list[_RecordedCycleStep]) -> list[str]:

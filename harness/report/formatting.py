@@ -69,7 +69,7 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
         words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)
-    why = strip_evidence(results.summary, results.verdicts)
+    why = remove_quoted_evidence(results.summary, results.verdicts)
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
@@ -92,7 +92,7 @@ def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
     return _ALLOWED.get(verdict.checker, general)
 
 
-def strip_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
+def remove_quoted_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
     """Remove the quoted evidence from a run's summary, for a page that shows the evidence separately.
 
     A list of time bounds that follows the quote is removed too.

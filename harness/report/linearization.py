@@ -95,7 +95,7 @@ class Bar:
 
 
 @dataclass(frozen=True, slots=True)
-class Linearization:
+class LinearizationDiagram:
     width: float
     height: float
     bars: list[Bar]
@@ -115,7 +115,7 @@ class Linearization:
 
 def lay_out(
     history: History | None, evidence: Evidence, faults: Sequence[LabelledFault] = ()
-) -> Linearization | None:
+) -> LinearizationDiagram | None:
     """Compute a diagram of how far the checker could linearize the operations in the evidence.
 
     Return None if the evidence does not record such a partial linearization.
@@ -149,7 +149,7 @@ class _LinearizationLayout:
         self.timed = any(one.start or one.finish for one in self.operations)
         self.shown = self._select_operations_to_draw()
 
-    def build(self, faults: Sequence[LabelledFault]) -> Linearization:
+    def build(self, faults: Sequence[LabelledFault]) -> LinearizationDiagram:
         labels = {at: self._format_bar_label(at) for at in self.shown}
         x, dots, breaks, width = self._compute_horizontal_layout(labels)
         by_node = sorted(self.shown, key=lambda at: self.names[at])
@@ -188,7 +188,7 @@ class _LinearizationLayout:
                 )
             )
         finish = self.moments[self.stuck][1] if self.stuck is not None else None
-        return Linearization(
+        return LinearizationDiagram(
             width=max(width + 4, compute_row_label_width(rows)),
             height=_LANE + len(rows) * _ROW + _STEP,
             bars=bars,

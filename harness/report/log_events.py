@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.report.logs import Log
-from splitbrain.harness.store.protocol_trace import Step
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.systems import etcd, proconsul
 
 _PATTERNS = (proconsul.LOG_PATTERNS, etcd.LOG_PATTERNS)
@@ -21,7 +21,7 @@ _TERM_EVENTS = ("role", "vote", "leader")
 """The kinds of log event that include a Raft term."""
 
 
-def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
+def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Sequence[ProtocolEvent]:
     """Parse the nodes' logs for protocol events, such as elections, and return them sorted by time.
 
     If there are any, the kills of nodes are added from the history.
@@ -39,11 +39,12 @@ def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Seq
     return sorted(found_steps, key=lambda step: step.at)
 
 
-def _extract_node_kill_events(history: History) -> Iterator[Step]:
+def _extract_node_kill_events(history: History) -> Iterator[ProtocolEvent]:
     dead: frozenset[str] = frozenset()
     for condition in list_cluster_conditions(history):
         yield from (
-            Step(condition.begin_ns / 1e9, node, ended=True) for node in sorted(condition.dead - dead)
+            ProtocolEvent(condition.begin_ns / 1e9, node, ended=True)
+            for node in sorted(condition.dead - dead)
         )
         dead = condition.dead
 
@@ -58,13 +59,13 @@ def _match_log_line(event: str, line: str) -> re.Match[str] | None:
     return None
 
 
-def _parse_events_from_log(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
+def _parse_events_from_log(log: Log, ids: Mapping[str, str]) -> Iterator[ProtocolEvent]:
     role, term, vote, leader = "follower", 0, "", ""
     for at, line in zip(log.times, log.lines, strict=True):
         if at is None:
             continue
         if found := _match_log_line("member", line):
-            yield Step(at, log.node, member=found[1], believes=found[2])
+            yield ProtocolEvent(at, log.node, member=found[1], believes=found[2])
             continue
         if _match_log_line("started", line):
             role, term, vote, leader = "follower", 0, "", ""
@@ -81,4 +82,4 @@ def _parse_events_from_log(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
                 leader = ids.get(what, what)
         else:
             continue
-        yield Step(at, log.node, role=role, term=term, vote=vote, leader=leader)
+        yield ProtocolEvent(at, log.node, role=role, term=term, vote=vote, leader=leader)

@@ -10,7 +10,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.report.shades import LabelledFault
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.protocol_trace import Step
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.verdict import Evidence
 
 MESSAGES_MAX = 20_000
@@ -26,7 +26,7 @@ RULES = {
 
 
 def build_protocol_diagram_data(
-    steps: Sequence[Step],
+    steps: Sequence[ProtocolEvent],
     nodes: Sequence[str],
     faults: Iterable[LabelledFault],
     results: Results | None,
@@ -69,7 +69,7 @@ def _explain_violation(results: Results | None) -> str:
     return "" if evidence is None else evidence.summary
 
 
-def _select_events_to_draw(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
+def _select_events_to_draw(steps: Sequence[ProtocolEvent], broken: float | None) -> Sequence[ProtocolEvent]:
     """Choose at most MESSAGES_MAX consecutive protocol steps for the diagram.
 
     `broken` is the time of the violation, and the steps that lead up to it are chosen. If it is None, the
@@ -80,7 +80,7 @@ def _select_events_to_draw(steps: Sequence[Step], broken: float | None) -> Seque
     return steps[start : start + MESSAGES_MAX]
 
 
-def _describe_traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | None) -> str:
+def _describe_traffic(steps: Sequence[ProtocolEvent], nodes: Sequence[str], results: Results | None) -> str:
     count = sum(step.node in nodes and step.to in nodes for step in steps)
     least = "more than " if steps[0].left_out else ""
     each = (
@@ -116,7 +116,7 @@ def _get_fault_end_seconds(fault: LabelledFault, history: History | None) -> flo
 
 
 def _find_violation_time(
-    steps: Sequence[Step], results: Results | None, history: History | None
+    steps: Sequence[ProtocolEvent], results: Results | None, history: History | None
 ) -> float | None:
     """Return the time at which the violation happened, in seconds, or None if there was none.
 

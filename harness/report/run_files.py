@@ -26,7 +26,7 @@ from splitbrain.harness.store import (
     redaction,
 )
 from splitbrain.harness.store import protocol_trace as protocol
-from splitbrain.harness.store.protocol_trace import Step
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.worlds import node_logs
 
 _Record = TypeVar("_Record")
@@ -48,7 +48,7 @@ class Run:
     """None if the history is missing or damaged."""
     results: Results | None
     """None if the run has not been checked."""
-    steps: Sequence[Step]
+    steps: Sequence[ProtocolEvent]
     """The nodes' protocol steps, if the world recorded them."""
     logs: tuple[tuple[str, Path], ...]
     """The name and log path of each node that has a log, in node order."""
@@ -170,7 +170,7 @@ def _read_history(path: Path, warnings: list[str]) -> History | None:
     return None
 
 
-def _read_protocol_trace(directory: Path, warnings: list[str]) -> Sequence[Step]:
+def _read_protocol_trace(directory: Path, warnings: list[str]) -> Sequence[ProtocolEvent]:
     try:
         return protocol.read(directory)
     except (OSError, StoreError, msgspec.MsgspecError) as error:

@@ -19,7 +19,7 @@ from splitbrain.harness.report.formatting import (
     format_duration,
     format_operation,
 )
-from splitbrain.harness.store import MarkRecord, TestRecord
+from splitbrain.harness.store import FaultChartStyleRecord, TestRecord
 
 Floats = NDArray[np.float64]
 
@@ -36,7 +36,7 @@ _WORST = ("alive", "left", "suspect", "failed")
 
 
 @dataclass(frozen=True, slots=True)
-class Operations:
+class OperationColumns:
     """The client operations as columns of equal length for the browser, in order of invocation."""
 
     start: Floats
@@ -66,7 +66,7 @@ class FaultInterval:
 
 
 @dataclass(frozen=True, slots=True)
-class Rates:
+class RateAndLatencySeries:
     """Completion rates and latency quantiles for the time bins between `edges`.
 
     Rates are per second. Quantiles are in seconds, cover only `ok` operations, and are NaN for an empty bin.
@@ -107,7 +107,9 @@ def get_duration_seconds(history: History) -> float:
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
 
 
-def build_operation_columns(history: History, test: TestRecord | None, nodes: Sequence[str]) -> Operations:
+def build_operation_columns(
+    history: History, test: TestRecord | None, nodes: Sequence[str]
+) -> OperationColumns:
     columns = history.operations
     start = history.time[columns.invoke] / 1e9
     completed = columns.complete >= 0
@@ -124,7 +126,7 @@ def build_operation_columns(history: History, test: TestRecord | None, nodes: Se
             hints[place] = explain_unsuccessful_outcome(
                 outcome, complete.error if complete is not None else None
             )[:200]
-    return Operations(
+    return OperationColumns(
         start=start,
         end=end,
         outcome=columns.outcome.astype(np.uint8),
@@ -162,7 +164,7 @@ def _assign_timeline_rows(
 
 
 def extract_fault_intervals(
-    history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]
+    history: History, marks: Sequence[FaultChartStyleRecord], nodes: Sequence[str]
 ) -> list[FaultInterval]:
     """Return the interval during which each fault was active, sorted by start.
 
@@ -202,7 +204,7 @@ def extract_clock_offsets(history: History) -> Offsets:
     return found
 
 
-def compute_rates(history: History) -> Rates:
+def compute_rates(history: History) -> RateAndLatencySeries:
     columns = history.operations
     total = max(get_duration_seconds(history), 1e-6)
     width = _round_up_bin_width(total / min(max(len(columns) / BIN_OPERATIONS_MIN, 10), BINS_MAX))
@@ -224,7 +226,7 @@ def compute_rates(history: History) -> Rates:
         values = np.quantile(latency[ok[bounds[i] : bounds[i + 1]]], [0.5, 0.95, 0.99, 1.0])
         for series, value in zip(quantiles.values(), values.tolist(), strict=True):
             series[i] = value
-    return Rates(
+    return RateAndLatencySeries(
         edges, compute_outcome_rate(OK), compute_outcome_rate(FAIL), compute_outcome_rate(INFO), quantiles
     )
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.report.series import FaultInterval
-from splitbrain.harness.store import MarkRecord
+from splitbrain.harness.store import FaultChartStyleRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,9 @@ class FaultBand:
     text: str
 
 
-def label_faults(faults: Iterable[FaultInterval], marks: Sequence[MarkRecord]) -> list[LabelledFault]:
+def label_faults(
+    faults: Iterable[FaultInterval], marks: Sequence[FaultChartStyleRecord]
+) -> list[LabelledFault]:
     return [
         LabelledFault(
             round(one.start * 1e9),

@@ -23,7 +23,7 @@ from typing import Any
 
 from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import KINDS, NETWORK, FaultKind, get_fault_kind
-from splitbrain.harness.faults.timeline import is_start, parse_fault_name, parse_links
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
 from splitbrain.harness.worlds import AuditableCluster, Cluster, InjectionError, Link
 
 LINKS_MAX = 210
@@ -81,7 +81,7 @@ class FaultVerifier:
 
         Raises InjectionError if it did not. Returns a note on what could not be verified, or "".
         """
-        kind, starts = get_fault_kind(parse_fault_name(f)), is_start(f)
+        kind, starts = get_fault_kind(parse_fault_name(f)), is_fault_start(f)
         if kind.degrades_links and starts:
             self._degrading.add(kind.name)
         else:

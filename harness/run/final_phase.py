@@ -8,7 +8,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.systems import RejectsProbes
+from splitbrain.harness.systems import MayRejectReadinessProbes
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 
@@ -64,7 +64,7 @@ def build_final_operations_for_clientless_nodes(test: Test, running: Set[str]) -
     probe = test.workload.probe()
     # A node that may refuse every probe is asked once.
     probes = gen.each_thread(
-        probe if isinstance(test.system, RejectsProbes) else gen.until_ok(gen.repeat(probe))
+        probe if isinstance(test.system, MayRejectReadinessProbes) else gen.until_ok(gen.repeat(probe))
     )
     return _limit_rate(
         test, gen.on_threads(threads.__contains__, gen.then(probes, test.workload.final_generator(test)))

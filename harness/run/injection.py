@@ -13,7 +13,7 @@ from splitbrain.harness.faults.timeline import (
     PLANNED,
     faults,
     is_fault,
-    is_start,
+    is_fault_start,
     list_effective_faults,
     parse_fault_name,
 )
@@ -72,7 +72,7 @@ class FaultInjector:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
                 raise InjectionError(str(error) or "one of its steps timed out") from error
             raise InjectionError(f"not done within {timeout:g} s") from None
-        if is_start(operation.f):
+        if is_fault_start(operation.f):
             self._leaders.on_fault_start(parse_fault_name(operation.f))
         elif is_fault(operation.f):
             self._leaders.on_fault_stop(parse_fault_name(operation.f))
@@ -89,7 +89,7 @@ class FaultInjector:
         cluster = self._environment.cluster
         started = {*self._environment.started}
         self._environment.started.clear()
-        if not is_start(f) and get_fault_kind(parse_fault_name(f)).stop_starts != "none":
+        if not is_fault_start(f) and get_fault_kind(parse_fault_name(f)).stop_starts != "none":
             started -= {*value.get("nodes", ())}
         acted = asyncio.get_running_loop().time()
         try:
@@ -133,7 +133,7 @@ class FaultInjector:
         environment = self._environment
         if lookups and isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
             self._repeating = asyncio.create_task(
-                environment.lookups.replay(
+                environment.lookups.replay_lookups(
                     lookups, environment.system, environment.cluster, environment.options
                 )
             )

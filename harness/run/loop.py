@@ -215,7 +215,7 @@ class _RunState:
         """Write the trace of the nodes' protocol steps for the report, if the world or the adapter has
         one."""
         witnesses = [
-            one for one in (cluster, self.test.system) if isinstance(one, protocol.ReportsProtocolSteps)
+            one for one in (cluster, self.test.system) if isinstance(one, protocol.ProtocolTraceSource)
         ]
         if steps := [step for witness in witnesses for step in witness.steps()]:
             began = asyncio.get_running_loop().time() - recorder.now() / 1e9

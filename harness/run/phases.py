@@ -17,7 +17,7 @@ from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import Recovery
 from splitbrain.harness.systems import Replicated
-from splitbrain.harness.systems.lookups import LeaderLookups
+from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.test import Environment, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,
@@ -66,7 +66,11 @@ class Phases:
         )
         self.driver = Driver(interpreter, recorder, problems, on_phase)
         environment = Environment(
-            cluster, test.system, test.options, test.random("nemesis"), lookups=LeaderLookups(recorder.now)
+            cluster,
+            test.system,
+            test.options,
+            test.random("nemesis"),
+            lookups=LeaderLookupRecorder(recorder.now),
         )
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
 

@@ -27,7 +27,7 @@ def _join_status_parts(parts: Mapping[str, Text]) -> Text:
     return Text("  ", no_wrap=True, overflow="ellipsis").join(parts.values())
 
 
-class Progress:
+class ProgressDisplay:
     """The progress display of one run. Implements `harness.run.loop.Observer`."""
 
     def __init__(self, name: str, marks: tuple[Mark, ...], file: TextIO) -> None:

@@ -11,7 +11,7 @@ from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.driver import Driver
-from splitbrain.harness.systems import RejectsProbes, has_settled
+from splitbrain.harness.systems import MayRejectReadinessProbes, has_settled
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import (
@@ -96,7 +96,7 @@ class Recovery:
             if (
                 event.node
                 and event.error
-                and isinstance(system, RejectsProbes)
+                and isinstance(system, MayRejectReadinessProbes)
                 and system.is_serving_despite(event.error)
             ):
                 silent.discard(event.node)

@@ -10,7 +10,7 @@ import asyncio
 import inspect
 
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.systems import Options, RejectsProbes, System, await_nodes
+from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, InjectionError, SetupError
@@ -75,7 +75,8 @@ async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: 
     except (Refused, Indeterminate) as error:
         system, waited = test.system, asyncio.get_running_loop().time() - began
         if not (
-            isinstance(system, RejectsProbes) and system.is_serving_despite(str(error), starting_for=waited)
+            isinstance(system, MayRejectReadinessProbes)
+            and system.is_serving_despite(str(error), starting_for=waited)
         ):
             raise
     except (SetupError, InjectionError, OSError):

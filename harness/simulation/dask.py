@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.seeds import Plan, SeedResult, make_dead_process_result, run_seed
+from splitbrain.harness.simulation.seeds import SeedResult, SweepPlan, make_dead_process_result, run_seed
 from splitbrain.harness.workers import dask
 
 _BATCH_SIZE = 16
@@ -31,12 +31,14 @@ little."""
 class Batch(msgspec.Struct):
     """A batch of seeds for one worker."""
 
-    plan: Plan
+    plan: SweepPlan
     work: list[tuple[str, int]]
     """The (workload, seed) pairs to run."""
 
 
-def run_seeds_on_cluster(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[SeedResult]:
+def run_seeds_on_cluster(
+    address: str, plan: SweepPlan, work: Iterator[tuple[str, int]]
+) -> Iterator[SeedResult]:
     """Simulate each (workload, seed) pair in `work` on the Dask cluster at `address`.
 
     Yield the results as they arrive. Raises `dask.DaskClusterUnavailable`.

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.faults.timeline import PLANNED, get_effect_time_ns, is_fault, is_start
+from splitbrain.harness.faults.timeline import PLANNED, get_effect_time_ns, is_fault, is_fault_start
 from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.progress import PhaseRecorder
@@ -64,14 +64,14 @@ def extract_faults(history: History, heal_event: int) -> tuple[list[RecordedFaul
             continue
         if begun.index < heal_event:
             faults += _convert_to_scenario_faults(begun, completed)
-        elif is_start(begun.f) and completed is not None and completed.error is None:
+        elif is_fault_start(begun.f) and completed is not None and completed.error is None:
             left_out = list(completed.value["nodes"])
     return faults, left_out
 
 
 def _convert_to_scenario_faults(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
     """Yield the scenario faults that reproduce one recorded nemesis operation."""
-    if not is_start(begun.f):
+    if not is_fault_start(begun.f):
         yield begun.time, begun.f, None
     elif completed is not None and completed.error is None:
         value = completed.value

@@ -8,7 +8,11 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import index, registry, store
-from splitbrain.harness.assembly import build_checkers, complete_record, write_sources
+from splitbrain.harness.assembly import (
+    add_metadata_to_record,
+    build_checkers,
+    copy_adapter_and_workload_sources,
+)
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.run.loop import run_synchronously
@@ -80,8 +84,8 @@ def _run_and_check(
         started=store.format_current_time(),
         command=[*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
-    store.write_test(directory, complete_record(record, test, world))
-    write_sources(directory, test)
+    store.write_test(directory, add_metadata_to_record(record, test, world))
+    copy_adapter_and_workload_sources(directory, test)
     problems = run_synchronously(test, world, directory, PhaseRecorder())
     history = History.read(directory / "history.jsonl")
     return check_and_write_results(

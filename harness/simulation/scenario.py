@@ -52,7 +52,7 @@ from splitbrain.harness.test import Script, Test
 from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
-from splitbrain.harness.worlds.sim.departures import Departure, Kind
+from splitbrain.harness.worlds.sim.departures import EventFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 
 VERSION = 2
@@ -195,10 +195,10 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=()),
         )
 
-    def departed(self) -> dict[tuple[str, int], Departure]:
+    def departed(self) -> dict[tuple[str, int], EventFault]:
         """Return the scenario's packet and disk faults, keyed by (place, event number), for the simulator."""
         return {
-            (one.place, one.number): Departure(one.kind, round(one.delay_ms * MILLISECOND_NS))
+            (one.place, one.number): EventFault(one.kind, round(one.delay_ms * MILLISECOND_NS))
             for one in self.departures
         }
 
@@ -286,7 +286,7 @@ def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
     for number, fault in enumerate(scenario.faults):
         if fault.f not in fault_values.FAULTS:
             yield f"fault {number}: no {fault.f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
-        elif why := fault_values.find_value_error(fault.f, fault.value, nodes):
+        elif why := fault_values.validate_fault_value(fault.f, fault.value, nodes):
             yield f"fault {number}, {fault.f}: {why}"
     for number, departed in enumerate(scenario.departures):
         place = _PLACE.fullmatch(departed.place)
@@ -440,7 +440,7 @@ def simulate_seed(record: TestRecord) -> SimulatedRun:
 
 
 def _simulate_test(
-    test: Test, record: TestRecord, departures: dict[tuple[str, int], Departure] | None
+    test: Test, record: TestRecord, departures: dict[tuple[str, int], EventFault] | None
 ) -> SimulatedRun:
     world = Sim(departures, tells=False)
     played = _run_and_check(test, record, world)

@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import find_workload as workload_of
 from splitbrain.harness.assembly import new_test_record
-from splitbrain.harness.faults.timeline import hits, is_start
+from splitbrain.harness.faults.timeline import hits, is_fault_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
@@ -25,7 +25,7 @@ RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 rates make operations overlap."""
 
 
-class Plan(BaseSpec, frozen=True, kw_only=True):
+class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     """The options that all seeds of a sweep share."""
 
     workloads: tuple[str, ...]
@@ -40,7 +40,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
     fault_duration: float | None = None
 
     @classmethod
-    def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:
+    def from_options(cls, options: Options, workloads: Iterable[str]) -> SweepPlan:
         """Build a sweep's plan from validated command-line options and the names of the workloads to run."""
         given = resolve.build_spec_fields(options)
         swept = {option.field for option in list_command_options("sweep")} - {"workload"}
@@ -94,7 +94,7 @@ class SeedResult(msgspec.Struct, frozen=True):
         return None if self.outcome in KEPT else self.shown
 
 
-def run_seed(plan: Plan, workload: str, seed: int) -> SeedResult:
+def run_seed(plan: SweepPlan, workload: str, seed: int) -> SeedResult:
     """Simulate one seed in this process. An exception in the simulator counts as a failure."""
     return run_seed_with_history(plan, workload, seed).result
 
@@ -107,7 +107,7 @@ class SeedResultWithHistory(NamedTuple):
     """None if the simulator raised an exception."""
 
 
-def run_seed_with_history(plan: Plan, workload: str, seed: int) -> SeedResultWithHistory:
+def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResultWithHistory:
     """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:
@@ -144,7 +144,7 @@ def _make_crash_result(workload: str, seed: int, failure: str, summary: str, sec
 
 def count_faults(played: SimulatedRun) -> dict[str, int]:
     """Count, by type, the run's faults that took effect, including the simulator's packet and disk faults."""
-    faults = [fault for fault in played.scenario.faults if is_start(fault.f)]
+    faults = [fault for fault in played.scenario.faults if is_fault_start(fault.f)]
     counts = Counter(fault.kind for fault in faults if hits(fault.value))
     counts.update(departed.kind for departed in played.scenario.departures)
     counts.update({"core": bool(played.scenario.left_out)})

@@ -5,7 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.assembly import build_checkers, build_test, complete_record, write_sources
+from splitbrain.harness.assembly import (
+    add_metadata_to_record,
+    build_checkers,
+    build_test,
+    copy_adapter_and_workload_sources,
+)
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.simulation import scenario
@@ -24,8 +29,8 @@ def store_run(directory: Path, record: TestRecord, swept: SeedResultWithHistory)
     else:
         history, problems = played.history, played.results.problems
     with store.hold_run_lock(directory):
-        store.write_test(directory, complete_record(record, test, registry.create_world(record.world)))
-        write_sources(directory, test)
+        store.write_test(directory, add_metadata_to_record(record, test, registry.create_world(record.world)))
+        copy_adapter_and_workload_sources(directory, test)
         try:
             (directory / "history.jsonl").write_bytes(b"".join(map(encode, history.ops)))
             if played is not None:

@@ -24,9 +24,9 @@ from types import FrameType
 from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.seeds import RATES as RATES
-from splitbrain.harness.simulation.seeds import Plan as Plan
 from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
 from splitbrain.harness.simulation.seeds import SeedResultWithHistory as SeedResultWithHistory
+from splitbrain.harness.simulation.seeds import SweepPlan as SweepPlan
 from splitbrain.harness.simulation.seeds import count_faults as count_faults
 from splitbrain.harness.simulation.seeds import make_dead_process_result
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
@@ -112,7 +112,7 @@ class SweepTotals:
 
 
 def sweep(
-    plan: Plan,
+    plan: SweepPlan,
     seeds: Iterable[int],
     *,
     jobs: int | None = None,
@@ -186,7 +186,7 @@ def _save_scenario(scenario: Scenario, path: Path, tally: SweepTotals) -> None:
 
 
 def _run_seeds(
-    plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None
+    plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int, on: str | None
 ) -> Iterator[SeedResult]:
     if on is None:
         return _run_locally(plan, work, jobs)
@@ -195,7 +195,7 @@ def _run_seeds(
     return dask.run_seeds_on_cluster(on, plan, work)
 
 
-def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[SeedResult]:
+def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[SeedResult]:
     if jobs == 1:
         for workload, seed in work:
             yield run_seed(plan, workload, seed)
@@ -246,7 +246,7 @@ def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iter
         pool.shutdown()
 
 
-def _run_in_own_process(plan: Plan, workload: str, seed: int) -> SeedResult:
+def _run_in_own_process(plan: SweepPlan, workload: str, seed: int) -> SeedResult:
     """Run one seed in its own process. If the process dies, return that as the seed's failure."""
     began = time.monotonic()
     with _start_pool(1) as pool:

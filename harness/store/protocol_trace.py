@@ -1,6 +1,6 @@
 """The trace of the nodes' protocol steps, a file beside the history from which the report draws its diagram.
 
-It comes from the simulator, or from an adapter that sees the nodes' messages (`ReportsProtocolSteps`). Times
+It comes from the simulator, or from an adapter that sees the nodes' messages (`ProtocolTraceSource`). Times
 are seconds since the run began, as in the history.
 """
 
@@ -17,7 +17,7 @@ from splitbrain.harness.store import paths
 FILE = "protocol.jsonl"
 
 
-class Step(msgspec.Struct, frozen=True, omit_defaults=True):
+class ProtocolEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """One event in a node's protocol trace. There are four types, and each sets different fields.
 
     A change of Raft state sets `role`, `term` and the log's fields. A sent message sets `to`, `about`, `says`
@@ -58,11 +58,11 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @runtime_checkable
-class ReportsProtocolSteps(Protocol):
+class ProtocolTraceSource(Protocol):
     """A cluster or an adapter that traces its nodes' protocol events, such as Raft messages and elections."""
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
-        """Return the protocol events so far, each as a mapping with the fields of `Step`.
+        """Return the protocol events so far, each as a mapping with the fields of `ProtocolEvent`.
 
         Their times are readings of the event loop's clock.
         """
@@ -82,15 +82,15 @@ def write(directory: Path, steps: Iterable[Mapping[str, Any]], began: float) -> 
             "at": to_seconds_since_run_start(step["at"]),
             "arrived": to_seconds_since_run_start(step.get("arrived")),
         }
-        lines.append(msgspec.json.encode(msgspec.convert({**step, **moments}, Step)) + b"\n")
+        lines.append(msgspec.json.encode(msgspec.convert({**step, **moments}, ProtocolEvent)) + b"\n")
     (directory / FILE).write_bytes(b"".join(lines))
 
 
-def read(directory: Path) -> Sequence[Step]:
+def read(directory: Path) -> Sequence[ProtocolEvent]:
     """Return the run's trace, which is empty if it has none. Raises OSError, StoreError and
     msgspec.MsgspecError."""
     try:
         data = paths.require_safe_path(directory / FILE).read_bytes()
     except FileNotFoundError:
         return ()
-    return msgspec.json.Decoder(Step).decode_lines(data)
+    return msgspec.json.Decoder(ProtocolEvent).decode_lines(data)

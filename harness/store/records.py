@@ -37,7 +37,7 @@ FAILED: frozenset[Outcome] = frozenset({"invalid", "crashed", "no liveness"})
 FORMAT = formats.TEST
 
 
-class MarkRecord(msgspec.Struct, kw_only=True):
+class FaultChartStyleRecord(msgspec.Struct, kw_only=True):
     """How charts draw one type of fault: a shaded band from an operation named in `start` to the next one in
     `stop`."""
 
@@ -92,7 +92,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     """Whether the system was already running on the nodes."""
     promise: str
     """What the system promises of this workload under these options, with its source."""
-    marks: list[MarkRecord]
+    marks: list[FaultChartStyleRecord]
     """The faults that the nemesis knows, and how to draw them."""
     skipped: dict[str, str] = msgspec.field(default_factory=dict)
     """Faults that this world cannot do, and why."""

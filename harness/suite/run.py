@@ -128,10 +128,10 @@ def _find_report_path(directory: Path) -> Path:
 def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
-    from splitbrain.harness.report.formatting import strip_evidence
+    from splitbrain.harness.report.formatting import remove_quoted_evidence
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
 
-    lines = [f"{record.name}: {results.outcome}: {strip_evidence(results.summary, results.verdicts)}"]
+    lines = [f"{record.name}: {results.outcome}: {remove_quoted_evidence(results.summary, results.verdicts)}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return "\n".join(lines + again)
@@ -139,7 +139,10 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
         lines += ["", f"promise: {promise}"]
     for verdict in results.verdicts:
         if verdict.valid != "valid":
-            lines += ["", f"{verdict.checker}: {verdict.valid}: {strip_evidence(verdict.summary, [verdict])}"]
+            lines += [
+                "",
+                f"{verdict.checker}: {verdict.valid}: {remove_quoted_evidence(verdict.summary, [verdict])}",
+            ]
             for evidence in verdict.evidence:
                 lines.append(f"  - {evidence.summary}")
                 if evidence.operations:

@@ -398,7 +398,7 @@ async def has_settled(system: System, cluster: Cluster, options: Options) -> boo
 
 
 @runtime_checkable
-class RejectsProbes(Protocol):
+class MayRejectReadinessProbes(Protocol):
     """An optional interface of a `System` whose healthy nodes may return an error to the harness's probe.
 
     The probe is the operation, usually a read, with which the harness tests whether a node serves clients.

@@ -41,7 +41,7 @@ REMEMBERED = 100
 """How many values a client caches with their indexes, for later compare-and-sets."""
 
 
-class FederatedClient(HttpClient):
+class DatacenterRoutingClient(HttpClient):
     """An HTTP client that sends each key-value request to the datacenter that owns the key.
 
     A key such as "dc2/x" belongs to dc2. Other keys, and all transactions, go to dc1.

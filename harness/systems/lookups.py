@@ -33,7 +33,7 @@ class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     """The seconds after which the nemesis cancelled the request, if it did."""
 
 
-class LeaderLookups:
+class LeaderLookupRecorder:
     """Asks the system for its current leader on behalf of the nemesis.
 
     In a simulated run it records each query, so that a replay can repeat it. `now` returns the run's time in
@@ -65,7 +65,7 @@ class LeaderLookups:
         made, self._made = self._made, []
         return [[one.at, one.node, one.timeout] for one in made]
 
-    async def replay(
+    async def replay_lookups(
         self, recorded: Sequence[Lookup], system: System, cluster: Cluster, options: Options
     ) -> None:
         """Send the recorded leader queries again at their original times, and ignore the responses."""

@@ -12,7 +12,7 @@ DownPolicy = Literal["allow", "deny", "extend-cache", "async-cache"]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Secrets:
+class AgentTokenSecrets:
     """The secret ids of the agent's configured tokens. They are excluded from `repr`."""
 
     initial_management: str = field(default="", repr=False)
@@ -40,7 +40,7 @@ class AclConfig:
     """Whether listing keys requires `list` access to the prefix."""
     enable_token_persistence: bool = False
     """Whether agent tokens that are set through the API survive a restart."""
-    tokens: Secrets = Secrets()
+    tokens: AgentTokenSecrets = AgentTokenSecrets()
 
     @property
     def default_policy(self) -> str:

@@ -24,7 +24,7 @@ class KeepsNoLockDelay(StateMachine):
     """53. The lock-delay is not enforced."""
 
     def apply(self, index: int, data: bytes) -> Any:
-        command = self.decode(data)
+        command = self.decode_command(data)
         if isinstance(command, sessions.Create):
             at_once = msgspec.structs.replace(command.session, lock_delay_ns=0)
             data = encode_command(sessions.Create(at_once))
@@ -58,7 +58,7 @@ class FreesNothing(StateMachine):
     """56. A destroyed session keeps its locks."""
 
     def apply(self, index: int, data: bytes) -> Any:
-        command = self.decode(data)
+        command = self.decode_command(data)
         if isinstance(command, sessions.Destroy):
             if self.store[sessions.SESSIONS].get(command.id) is not None:
                 self.store[sessions.SESSIONS].remove(index, command.id)

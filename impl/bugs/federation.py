@@ -59,7 +59,11 @@ class KeepsTheDeadInFront(Agent):
 
         def get_pinned_servers(datacenter: str) -> ServerList | None:
             there = alive(datacenter)
-            if datacenter not in pinned and there is not None and (first := there.first()) is not None:
+            if (
+                datacenter not in pinned
+                and there is not None
+                and (first := there.get_preferred_server()) is not None
+            ):
                 pinned[datacenter] = ServerList(self._ports.random)
                 pinned[datacenter].update([first])
             return pinned.get(datacenter, there)

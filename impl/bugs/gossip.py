@@ -13,7 +13,7 @@ from splitbrain.impl.gossip import Gossip, SendDatagram
 from splitbrain.impl.gossip.memberlist import _Probe
 from splitbrain.impl.gossip.serf_messages import LeaveIntent
 from splitbrain.impl.gossip.table import Node
-from splitbrain.impl.gossip.wire import Ack, Alive, Dead, Kind, NodeState, Suspect
+from splitbrain.impl.gossip.wire import Ack, Alive, Dead, MessageKind, NodeState, Suspect
 
 # ---- Member states
 
@@ -155,6 +155,6 @@ class WritesCountsInOneByte(Gossip):
             super()._send_compound_packet(to, parts, node)
             return
         lengths = b"".join(len(part).to_bytes(2, "big") for part in parts)
-        body = bytes((Kind.COMPOUND, len(parts) & 0xFF)) + lengths + b"".join(parts)
-        packet = bytes((Kind.CRC,)) + zlib.crc32(body).to_bytes(4, "big") + body
+        body = bytes((MessageKind.COMPOUND, len(parts) & 0xFF)) + lengths + b"".join(parts)
+        packet = bytes((MessageKind.CRC,)) + zlib.crc32(body).to_bytes(4, "big") + body
         self._effects.append(SendDatagram(to, packet))

@@ -255,7 +255,7 @@ class OmitsMembershipFromSnapshots(Raft):
     """32. A snapshot carries the previous snapshot's configuration."""
 
     def configuration_at(self, index: int) -> Configuration:
-        return super().configuration_at(self.snapshot_index())
+        return super().configuration_at(self.get_snapshot_index())
 
 
 # ---- Membership and transfer

@@ -25,8 +25,8 @@ from splitbrain.impl.requests import DEFAULT, Reply, Request
 from splitbrain.impl.requests import Options as RequestOptions
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.state import StateMachine, Store, Watch, Watches, encode_command
-from splitbrain.impl.state.machine import View
+from splitbrain.impl.state import StateMachine, Store, Watch, WatchRegistry, encode_command
+from splitbrain.impl.state.machine import StateView
 from splitbrain.impl.storage import Storage
 from splitbrain.impl.storage import format as log
 
@@ -89,7 +89,7 @@ class ChecksWhenProposed(Driver):
     """52. A compare-and-set is checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
-        decoded = self.machine.decode(command)
+        decoded = self.machine.decode_command(command)
         if isinstance(decoded, CompareAndSet):
             pair = self.machine.store[PAIRS].get(decoded.key)
             if (pair.modify_index if pair is not None else 0) != decoded.modify_index:
@@ -102,7 +102,7 @@ class AppliesByChance(StateMachine):
     """62. A command's effect depends on the server that applies it."""
 
     def apply(self, index: int, data: bytes) -> Any:
-        command = self.decode(data)
+        command = self.decode_command(data)
         if isinstance(command, Set):
             data = encode_command(msgspec.structs.replace(command, flags=id(self) % 1000))
         return super().apply(index, data)
@@ -111,12 +111,12 @@ class AppliesByChance(StateMachine):
 class ForgetsSessions(StateMachine):
     """33. A snapshot omits sessions and locks."""
 
-    def view(self) -> View:
-        view = super().view()
+    def capture_view(self) -> StateView:
+        view = super().capture_view()
         tables = [
             (name, index, [] if name in ("sessions", "locks") else rows) for name, index, rows in view._tables
         ]
-        return View(view.last_applied, tables)
+        return StateView(view.last_applied, tables)
 
 
 # ---- Transactions
@@ -126,12 +126,12 @@ class ChecksTransactionsWhenProposed(Driver):
     """52. A transaction's guards are checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
-        decoded = self.machine.decode(command)
+        decoded = self.machine.decode_command(command)
         if isinstance(decoded, txn.Transaction):
             store = self.machine.store
-            store.begin()
+            store.begin_transaction()
             outcome = txn.run(store, self.machine.last_applied + 1, decoded.operations)
-            store.end(keep=False)
+            store.end_transaction(keep=False)
             if outcome.failures:
                 return outcome
             unguarded = {"cas": "set", "delete-cas": "delete"}
@@ -148,8 +148,8 @@ class ChecksTransactionsWhenProposed(Driver):
 
 
 class _StoreWithoutRollback(Store):
-    def end(self, keep: bool) -> None:
-        super().end(keep=True)
+    def end_transaction(self, keep: bool) -> None:
+        super().end_transaction(keep=True)
 
 
 class AppliesTransactionsInPart(StateMachine):
@@ -164,7 +164,7 @@ class ReadsTransactionsAnywhere(Agent):
     """51. Any server answers read-only transactions from its local state."""
 
     async def request(self, request: Request[Any], options: RequestOptions = DEFAULT) -> Reply[Any]:
-        if isinstance(request, txn.Read):
+        if isinstance(request, txn.ReadOnlyTransaction):
             options = msgspec.structs.replace(options, consistency="stale")
         return await super().request(request, options)
 
@@ -189,9 +189,9 @@ class _DelayedWatch:
             self._watch.cancel()
 
 
-class _DelayedWatchRegistry(Watches):
-    def on_key(self, key: str, wake: Callable[[], None]) -> Any:
-        return _DelayedWatch(partial(super().on_key, key, wake))
+class _DelayedWatchRegistry(WatchRegistry):
+    def watch_key(self, key: str, wake: Callable[[], None]) -> Any:
+        return _DelayedWatch(partial(super().watch_key, key, wake))
 
 
 class WatchesTooLate(StateMachine):

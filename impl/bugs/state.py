@@ -28,7 +28,7 @@ class CountsWritesByKey(StateMachine):
     """60. ModifyIndex counts the writes to its key, so it restarts after a delete."""
 
     def apply(self, index: int, data: bytes) -> Any:
-        pairs, command = self.store[PAIRS], self.decode(data)
+        pairs, command = self.store[PAIRS], self.decode_command(data)
         if not isinstance(command, Set | CompareAndSet):
             return super().apply(index, data)
         before = pairs.get(command.key)

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.formats.flags import MissingValue, UnknownFlag, parse_switch, pop_flags
+from splitbrain.impl.formats.flags import MissingFlagValue, UnknownFlag, parse_boolean_flag, pop_flags
 
 DONE, NOT_DONE, NO_SUCH_COMMAND = 0, 1, 127
 
@@ -52,7 +52,7 @@ class Flag:
         """Convert the flag's text to its value. Raises InvalidUsage if it is invalid."""
         if isinstance(self.default, bool):
             try:
-                return parse_switch(text)
+                return parse_boolean_flag(text)
             except ValueError as error:
                 raise InvalidUsage(f"-{self.name}: {error}") from None
         if isinstance(self.default, int):
@@ -150,7 +150,7 @@ class Command:
             if error.argument in HELP:
                 raise HelpRequested from None
             raise InvalidUsage(f"flag provided but not defined: -{error.name}") from None
-        except MissingValue as error:
+        except MissingFlagValue as error:
             raise InvalidUsage(f"flag needs an argument: -{error.name}") from None
         return Arguments(values, rest)
 

@@ -26,7 +26,7 @@ from splitbrain.impl.program import (
     program,
 )
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.settings.flags import usage
+from splitbrain.impl.settings.flags import format_usage
 from splitbrain.impl.telemetry import logs
 
 
@@ -34,11 +34,11 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
     """Run an agent until it stops, and return the exit code. A test may pass `make` to build a broken
     agent."""
     if HELP & set(arguments):
-        print_line(usage())
+        print_line(format_usage())
         return OK
     try:
         made = program(["agent", *arguments], make)
-        logs.set_up(made.config.log)
+        logs.install_log_handlers(made.config.log)
         made.set_log_level = logs.set_level
         made.set_log_level(made.config.log_level)
         with _maintain_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:

@@ -24,7 +24,7 @@ WARNING = """==> WARNING: Server Certificates grants authority to become a
 
 
 def _create_ca_files(given: Arguments) -> None:
-    from splitbrain.impl.tls.certificates import make_authority
+    from splitbrain.impl.tls.certificates import make_certificate_authority
 
     given.require_positional_arguments(0)
     domain = given["domain"]
@@ -36,13 +36,13 @@ def _create_ca_files(given: Arguments) -> None:
     for path in (certificate, key):
         if path.exists():
             raise CommandFailed(f"{path} already exists.")
-    made = make_authority(given["common-name"], given["days"], allowed)
+    made = make_certificate_authority(given["common-name"], given["days"], allowed)
     _write_new_file(certificate, made[0], 0o644)
     _write_new_file(key, made[1], 0o600)
 
 
 def _create_certificate_files(given: Arguments) -> None:
-    from splitbrain.impl.tls.certificates import InvalidAuthority, make_certificate
+    from splitbrain.impl.tls.certificates import InvalidCertificateAuthority, make_certificate
 
     given.require_positional_arguments(0)
     kinds = [kind for kind in ("server", "client", "cli") if given[kind]]
@@ -68,7 +68,7 @@ def _create_certificate_files(given: Arguments) -> None:
     print_line(f"==> Using {authority[0]} and {authority[1]}")
     try:
         made = make_certificate(files, name, given["days"], names, addresses, both_ways=kind != "cli")
-    except InvalidAuthority as error:
+    except InvalidCertificateAuthority as error:
         raise CommandFailed(f"{authority[0]}, {authority[1]}: {error}") from None
     except ValueError as error:
         raise CommandFailed(f"-additional-dnsname, -additional-ipaddress: {error}") from None

@@ -40,7 +40,7 @@ def _run_watch_command(given: Arguments) -> int:
                 index, body = _send_blocking_query(client, *cursor.build_request())
             except (ErrorResponse, NoResponse) as error:
                 print_error(f"Watch errored: {error}")
-                time.sleep(cursor.record_failure())
+                time.sleep(cursor.record_failure_and_get_delay())
                 continue
             if not cursor.record_response(index, body):
                 continue

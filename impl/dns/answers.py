@@ -43,8 +43,8 @@ from dns.rdtypes.IN.SRV import SRV
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.catalog import Instance, Node
-from splitbrain.impl.features.query.execution import Execute, ExecuteParameters
+from splitbrain.impl.features.catalog import Node, ServiceInstance
+from splitbrain.impl.features.query.execution import ExecutePreparedQuery, ExecutionParameters
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http.backend import Tokens
 from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerRequest
@@ -326,7 +326,7 @@ class _DnsLookup:
     async def _look_up_prepared_query(self, name: str) -> Sequence[AnswerRecords]:
         """Execute a prepared query, and return the records of its instances in the query's order."""
         here = self._datacenter == self._agent.config.datacenter
-        asked = ExecuteParameters(
+        asked = ExecutionParameters(
             name,
             self._agent.config.node_name if here else "",
             self._client,
@@ -335,7 +335,7 @@ class _DnsLookup:
         )
         found = (
             await self._run_stale_query(
-                Execute(asked, Options(consistency="stale", token=self._agent.tokens.default))
+                ExecutePreparedQuery(asked, Options(consistency="stale", token=self._agent.tokens.default))
             )
         ).result
         if found is None or not found.instances:
@@ -345,7 +345,9 @@ class _DnsLookup:
         ttl = parse_duration(given) // SECOND_NS if given else self._config.find_service_ttl(service)
         return self._make_instance_records(found.instances, min(ttl, TTL_MAX))
 
-    def _make_instance_records(self, instances: Sequence[Instance], ttl: int) -> Sequence[AnswerRecords]:
+    def _make_instance_records(
+        self, instances: Sequence[ServiceInstance], ttl: int
+    ) -> Sequence[AnswerRecords]:
         """Return SRV or address records for the instances, according to the question's type."""
         if self._kind == RdataType.SRV:
             return _deduplicate_answers(self._make_srv_record(one, ttl) for one in instances)
@@ -354,11 +356,11 @@ class _DnsLookup:
         # A name can have only one CNAME, and no other records beside it.
         return [one for one in found if one.answer.data.rdtype != RdataType.CNAME] or found[:1]
 
-    def _is_healthy(self, instance: Instance) -> bool:
+    def _is_healthy(self, instance: ServiceInstance) -> bool:
         states = {check.status for check in instance.checks}
         return states <= {catalog.PASSING} if self._config.only_passing else catalog.CRITICAL not in states
 
-    def _make_srv_record(self, instance: Instance, ttl: int) -> AnswerRecords | None:
+    def _make_srv_record(self, instance: ServiceInstance, ttl: int) -> AnswerRecords | None:
         """Return an instance's SRV record with its target's address, or None if it has no valid target."""
         service, address = instance.service, _get_instance_address(instance)
         ip = _parse_ip(address)
@@ -433,7 +435,7 @@ class _DnsLookup:
             ip = dns.reversename.to_address(self._name)
         except (dns.exception.DNSException, ValueError):
             raise NoSuchName from None
-        there = await self._run_stale_query(catalog.FindByAddress(ip))
+        there = await self._run_stale_query(catalog.FindAddressOwner(ip))
         name = None if there is None else self._make_qualified_name(there.name, there.kind)
         if name is None:
             raise NoSuchName
@@ -464,7 +466,7 @@ def _deduplicate_answers(found: Iterable[AnswerRecords | None]) -> list[AnswerRe
     return list({one.answer.data: one for one in found if one is not None}.values())
 
 
-def _get_instance_address(instance: Instance) -> str:
+def _get_instance_address(instance: ServiceInstance) -> str:
     return instance.service.address or instance.node.address
 
 

@@ -21,7 +21,7 @@ MILLISECOND_NS = 1_000_000
 SECOND_NS = 1000 * MILLISECOND_NS
 
 
-class Autopilot(msgspec.Struct, frozen=True):
+class AutopilotConfig(msgspec.Struct, frozen=True):
     """The settings for promoting new servers and removing dead ones automatically."""
 
     cleanup_dead_servers: bool = True
@@ -35,20 +35,20 @@ class Autopilot(msgspec.Struct, frozen=True):
     """How long a new server must be healthy before it becomes a voter."""
 
 
-class Cluster(msgspec.Struct, frozen=True):
+class ClusterSettings(msgspec.Struct, frozen=True):
     """The cluster's id and autopilot settings, stored as the only row of the `CLUSTER` table."""
 
     id: str = ""
-    autopilot: Autopilot = Autopilot()
+    autopilot: AutopilotConfig = AutopilotConfig()
     modify_index: int = 0
 
 
-CLUSTER = Schema("cluster", Cluster, lambda row: "")
+CLUSTER = Schema("cluster", ClusterSettings, lambda row: "")
 
 
-def get_cluster(store: Store) -> Cluster:
+def get_cluster(store: Store) -> ClusterSettings:
     """Return the cluster's row. Its id is empty until the first leader assigns one."""
-    return store[CLUSTER].get("") or Cluster()
+    return store[CLUSTER].get("") or ClusterSettings()
 
 
 class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
@@ -58,7 +58,7 @@ class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
     """
 
     id: str
-    server_stabilization_ns: Unsigned = Autopilot().server_stabilization_ns
+    server_stabilization_ns: Unsigned = AutopilotConfig().server_stabilization_ns
     anew: bool = False
 
     def apply(self, store: Store, index: int) -> bool:
@@ -66,7 +66,7 @@ class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
         if self.anew or not row.id:
             autopilot = row.autopilot
             if not row.id and not row.modify_index:  # otherwise autopilot is already configured
-                autopilot = Autopilot(server_stabilization_ns=self.server_stabilization_ns)
+                autopilot = AutopilotConfig(server_stabilization_ns=self.server_stabilization_ns)
             store[CLUSTER].put(index, msgspec.structs.replace(row, id=self.id, autopilot=autopilot))
         return True
 
@@ -74,7 +74,7 @@ class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
 class ConfigureAutopilot(Command[bool], frozen=True, tag="autopilot"):
     """A command that sets the autopilot configuration. With `modify_index`, it is a compare-and-set."""
 
-    autopilot: Autopilot
+    autopilot: AutopilotConfig
     modify_index: Unsigned | None = None
 
     def apply(self, store: Store, index: int) -> bool:
@@ -85,8 +85,8 @@ class ConfigureAutopilot(Command[bool], frozen=True, tag="autopilot"):
         return True
 
 
-class GetCluster(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfiguration"):
-    def execute(self, store: Store) -> tuple[int, Cluster]:
+class GetCluster(Query[ClusterSettings], frozen=True, tag="Operator.AutopilotGetConfiguration"):
+    def execute(self, store: Store) -> tuple[int, ClusterSettings]:
         return store[CLUSTER].index, get_cluster(store)
 
 
@@ -127,7 +127,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
         given = body.decode(await exchange.read_body(65536), _AutopilotJson)
         if given.redundancy_zone_tag or given.upgrade_version_tag:
             raise ValueError("RedundancyZoneTag and UpgradeVersionTag are not supported")
-        autopilot = Autopilot(
+        autopilot = AutopilotConfig(
             given.cleanup_dead_servers,
             parse_duration(given.last_contact_threshold),
             given.max_trailing_logs,

@@ -16,7 +16,7 @@ from typing import Any
 WORD = 2**64 - 1
 
 
-def content_hash(shown: Mapping[str, Any]) -> str:
+def compute_content_hash(shown: Mapping[str, Any]) -> str:
     """Return the hexadecimal content hash of a service, given its JSON object `shown`."""
     native = (shown.get("Connect") or {}).get("Native")
     addresses = shown.get("TaggedAddresses") or {}

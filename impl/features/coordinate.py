@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.features import catalog, distances
-from splitbrain.impl.features.feature import Feature, Leader
+from splitbrain.impl.features.feature import Feature, LeaderContext
 from splitbrain.impl.features.near import PLACES, GetDistances
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http import body
@@ -127,7 +127,7 @@ async def send_coordinate_updates(agent: Agent, ports: Ports) -> None:
             log.debug("cannot send this node's coordinate to the leader: %s", error)
 
 
-async def replicate_coordinates(leader: Leader) -> None:
+async def replicate_coordinates(leader: LeaderContext) -> None:
     """Replicate the pending coordinate updates in batches. This is a leader duty."""
     pending = leader.pending_coordinates
     pending.clear()  # drop the updates of an earlier term

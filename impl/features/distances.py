@@ -21,7 +21,7 @@ def collect_server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate
         datacenter = member.tags.get("dc", "")
         if member.status != "left" and parse_server_tags(member, datacenter) is not None:
             node = member.name.removesuffix(f".{datacenter}")  # WAN names have this suffix
-            found.setdefault(datacenter, {})[node] = gossip.coordinate_of(member.name)
+            found.setdefault(datacenter, {})[node] = gossip.get_member_coordinate(member.name)
     return found
 
 

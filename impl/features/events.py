@@ -31,7 +31,13 @@ from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key, parse_options
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Event
-from splitbrain.impl.requests import FailureCode, RequestFailed, ServerContext, ServerRequest, wait_ns
+from splitbrain.impl.requests import (
+    FailureCode,
+    RequestFailed,
+    ServerContext,
+    ServerRequest,
+    get_blocking_wait_ns,
+)
 
 PREFIX = "consul:event:"
 """The prefix of user events' names in the gossip pool, which Consul also uses for internal events."""
@@ -138,7 +144,7 @@ class FireEvent(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
     async def execute(self, server: ServerContext) -> bool:
         try:
             server.fire_event(PREFIX + self.name, self.event)
-        except gossip.TooLarge as error:
+        except gossip.PayloadTooLarge as error:
             raise RequestFailed(str(error)) from None
         return True
 
@@ -160,7 +166,7 @@ async def _fire_event(exchange: Exchange) -> Response:
         except ValueError as error:
             raise RequestFailed(f"Invalid {of} filter: {error}") from None
     payload = await exchange.read_body(PAYLOAD_BYTES_MAX)
-    event = Event(exchange.agent.new_id(), name, payload, **patterns, version=VERSION)
+    event = Event(exchange.agent.generate_uuid(), name, payload, **patterns, version=VERSION)
     try:
         await exchange.request(FireEvent(name, msgspec.msgpack.encode(event)), at_once=True)
     # Like Consul, omit the details of a denial, and return 500 for an unknown token.
@@ -180,7 +186,7 @@ async def _list_events(exchange: Exchange) -> Response:
     if options.min_index:
         visible = partial((await exchange.resolve_token()).is_allowed, Access.READ, "event")
         await exchange.await_while_connected(
-            buffer.wait_for_change(name, options.min_index, wait_ns(options), visible)
+            buffer.wait_for_change(name, options.min_index, get_blocking_wait_ns(options), visible)
         )
     authority = await exchange.resolve_token()
     named = buffer.list_by_name(name)

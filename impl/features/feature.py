@@ -19,7 +19,7 @@ BATCH_SIZE = 64
 """How many items a duty processes before it yields to the event loop."""
 
 
-class Leader(Protocol):
+class LeaderContext(Protocol):
     """The interface that a leader duty uses. A duty is a background task that runs only on the leader, and is
     cancelled at any `await` when leadership ends."""
 
@@ -60,7 +60,9 @@ class Leader(Protocol):
         ...
 
 
-async def apply_all(leader: Leader, commands: Sequence[Command[Result]]) -> list[Result]:
+async def apply_commands_in_batches(
+    leader: LeaderContext, commands: Sequence[Command[Result]]
+) -> list[Result]:
     """Apply commands in concurrent batches, and return their results in the same order."""
     results: list[Result] = []
     for start in range(0, len(commands), BATCH_SIZE):
@@ -69,7 +71,7 @@ async def apply_all(leader: Leader, commands: Sequence[Command[Result]]) -> list
     return results
 
 
-Duty = Callable[[Leader], Awaitable[None]]
+Duty = Callable[[LeaderContext], Awaitable[None]]
 
 
 class Feature(NamedTuple):

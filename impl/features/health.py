@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import Any
 
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.catalog import Check, Instance
+from splitbrain.impl.features.catalog import Check, ServiceInstance
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.near import sort_by_distance
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
@@ -71,7 +71,7 @@ async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     )
 
 
-async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
+async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[ServiceInstance, ...]]) -> Response:
     instances = await catalog.filter_and_sort_instances(exchange, reply.result)
     if _parse_passing_parameter(exchange):
         instances = [one for one in instances if is_passing(one)]
@@ -83,7 +83,7 @@ async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instanc
     )
 
 
-def _instance_to_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
+def _instance_to_json(exchange: Exchange, one: ServiceInstance) -> dict[str, Any]:
     return {
         "Node": catalog.node_to_json(exchange, one.node),
         "Service": catalog.service_to_json(one.service),
@@ -100,7 +100,7 @@ def _parse_passing_parameter(exchange: Exchange) -> bool:
     raise HttpError(400, "Invalid value for ?passing")
 
 
-def is_passing(instance: Instance) -> bool:
+def is_passing(instance: ServiceInstance) -> bool:
     """Return whether all checks of an instance and of its node are passing."""
     return all(check.status == catalog.PASSING for check in instance.checks)
 

@@ -17,7 +17,7 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.gossip import MalformedMessage, TooLarge, keys
+from splitbrain.impl.gossip import MalformedMessage, PayloadTooLarge, keys
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import (
@@ -77,14 +77,14 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
     async def _run_in_gossip_pool(self, pool: GossipPool, datacenter: str) -> list[PoolKeyringResult]:
         try:
             answers = await pool.query(self.question, keys.encode_request(self.key), self.relay_factor)
-        except TooLarge as too_large:
+        except PayloadTooLarge as too_large:
             raise RequestFailed(str(too_large)) from None
         installed: Counter[str] = Counter()
         primary: Counter[str] = Counter()
         messages, failed = {}, 0
         for name, payload in sorted(answers.payloads.items()):
             try:
-                report = keys.decode_report(payload)
+                report = keys.decode_keyring_response(payload)
             except MalformedMessage as malformed:
                 report = keys.KeyringResponse(False, str(malformed))
             failed += not report.succeeded

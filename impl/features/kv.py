@@ -37,9 +37,14 @@ from operator import attrgetter
 import msgspec
 
 from splitbrain.impl.features import sessions
-from splitbrain.impl.features.feature import Feature, Leader
+from splitbrain.impl.features.feature import Feature, LeaderContext
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import Parameters, parse_key, parse_unsigned, refuse_conflict
+from splitbrain.impl.http.parameters import (
+    Parameters,
+    parse_key,
+    parse_unsigned,
+    reject_conflicting_parameters,
+)
 from splitbrain.impl.http.response import Header, HttpError, Response
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
@@ -337,7 +342,7 @@ class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
         return True
 
 
-async def reap_tombstones(leader: Leader) -> None:
+async def reap_tombstones(leader: LeaderContext) -> None:
     """Keep removing tombstones that are old enough for every blocking query to have seen them."""
     noted: deque[tuple[int, int]] = deque()
     while True:
@@ -361,7 +366,7 @@ RAW_HEADERS: tuple[Header, ...] = (
 )
 
 
-class Entry(msgspec.Struct, frozen=True, rename="pascal", gc=False):
+class PairJson(msgspec.Struct, frozen=True, rename="pascal", gc=False):
     """A key/value pair as Consul's HTTP API shows it in JSON."""
 
     lock_index: int
@@ -374,9 +379,9 @@ class Entry(msgspec.Struct, frozen=True, rename="pascal", gc=False):
     session: str | msgspec.UnsetType = msgspec.UNSET
 
 
-def pair_to_json(pair: Pair) -> Entry:
+def pair_to_json(pair: Pair) -> PairJson:
     """Convert a pair to Consul's JSON form."""
-    return Entry(
+    return PairJson(
         pair.lock_index,
         pair.key,
         pair.flags,
@@ -425,7 +430,7 @@ async def _build_write_command(exchange: Exchange, key: str) -> Command[bool] | 
     """Build the command for a PUT or DELETE request."""
     parameters = exchange.parameters
     if exchange.method == "DELETE":
-        refuse_conflict(parameters, "recurse", "cas")
+        reject_conflicting_parameters(parameters, "recurse", "cas")
         if "recurse" in parameters:
             return DeleteTree(key)
     if not key:
@@ -436,7 +441,7 @@ async def _build_write_command(exchange: Exchange, key: str) -> Command[bool] | 
             if "cas" in parameters
             else Delete(key)
         )
-    refuse_conflict(parameters, "cas", "acquire", "release")
+    reject_conflicting_parameters(parameters, "cas", "acquire", "release")
     flags = _parse_unsigned_parameter(parameters, "flags")
     modify_index = _parse_unsigned_parameter(parameters, "cas")
     value = await exchange.read_body(exchange.agent.config.kv_max_value_size)

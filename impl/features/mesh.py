@@ -94,9 +94,9 @@ class CreateRootCertificate(LeaderRequest[bool], frozen=True, tag="ConnectCA.Mak
         if server.driver.machine.store[ROOTS].get("") is not None:
             return True
         # Imported here, because few agents need it.
-        from splitbrain.impl.tls.certificates import make_authority
+        from splitbrain.impl.tls.certificates import make_certificate_authority
 
-        pem, _ = make_authority("Consul CA Root Cert", ROOT_DAYS)
+        pem, _ = make_certificate_authority("Consul CA Root Cert", ROOT_DAYS)
         done: bool = await server.driver.propose(
             encode_command(PutRootCertificate(RootCertificate(self.trust_domain, pem.decode())))
         )
@@ -115,7 +115,7 @@ async def _get_ca_roots(exchange: Exchange) -> Response:
     reply = await exchange.request(GetRootCertificate())
     if reply.result is None:
         await exchange.request(
-            CreateRootCertificate(config.connect_cluster_id or exchange.agent.new_id()), at_once=True
+            CreateRootCertificate(config.connect_cluster_id or exchange.agent.generate_uuid()), at_once=True
         )
         reply = await exchange.request(GetRootCertificate())
     root = reply.result

@@ -19,7 +19,7 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import TEXT, HttpError, Response
 from splitbrain.impl.telemetry.monitor import subscribe
-from splitbrain.impl.telemetry.samples import Sample
+from splitbrain.impl.telemetry.samples import MetricAggregate
 
 LABELS = {"api.http": ("method", "path")}
 """The label names of each sample that has labels."""
@@ -30,7 +30,7 @@ LEVELS = {"TRACE": 5, "DEBUG": 10, "INFO": 20, "WARN": 30, "ERR": 40, "ERROR": 4
 class Metric(NamedTuple):
     name: str
     labels: Mapping[str, str]
-    value: float | Sample
+    value: float | MetricAggregate
 
 
 def _read_runtime_gauges() -> dict[str, float]:
@@ -69,7 +69,7 @@ async def _get_metrics(exchange: Exchange) -> Response:
         return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _format_prometheus(metrics))
     return exchange.respond_with_json(
         {
-            "Timestamp": exchange.agent.wall_time(),
+            "Timestamp": exchange.agent.format_wall_time(),
             "Gauges": [
                 {"Name": name, "Value": value, "Labels": {}} for name, value in sorted(gauges.items())
             ],
@@ -85,7 +85,7 @@ async def _get_metrics(exchange: Exchange) -> Response:
 
 def _sample_to_json(metric: Metric) -> dict[str, Any]:
     sample = metric.value
-    assert isinstance(sample, Sample)
+    assert isinstance(sample, MetricAggregate)
     return {
         "Name": metric.name,
         "Count": sample.count,
@@ -93,7 +93,7 @@ def _sample_to_json(metric: Metric) -> dict[str, Any]:
         "Min": sample.minimum,
         "Max": sample.maximum,
         "Mean": sample.mean,
-        "Stddev": sample.deviation,
+        "Stddev": sample.standard_deviation,
         "Labels": metric.labels,
     }
 
@@ -111,7 +111,7 @@ def _format_prometheus(metrics: list[tuple[str, Metric]]) -> bytes:
             before = name
         shown = ",".join(f'{label}="{text}"' for label, text in labels.items())
         shown = f"{{{shown}}}" if shown else ""
-        if isinstance(value, Sample):
+        if isinstance(value, MetricAggregate):
             lines += [f"{name}_sum{shown} {value.total}", f"{name}_count{shown} {value.count}"]
         else:
             lines.append(f"{name}{shown} {value}")

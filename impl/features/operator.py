@@ -26,7 +26,7 @@ ALIVE_NS = 2 * SECOND_NS
 """How long a peer may go without contact with the leader and still count as alive."""
 
 
-class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
+class RaftPeer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
     """A member of the Raft cluster, as Consul's HTTP API shows it in JSON."""
 
     id: str
@@ -41,15 +41,15 @@ class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
     protocol: str = msgspec.field(name="ProtocolVersion", default="3")
 
 
-def list_peers(server: ServerContext) -> list[Peer]:
+def list_peers(server: ServerContext) -> list[RaftPeer]:
     """Return the Raft peers as the leader `server` sees them."""
-    core, names = server.core, server.server_names()
+    core, names = server.core, server.get_server_names()
     peers = []
     for one in core.configuration.servers:
         progress = core.progress.get(one.id)
         index = core.last_index if progress is None else progress.match_index
         peers.append(
-            Peer(
+            RaftPeer(
                 one.id,
                 names.get(one.id, "(unknown)"),
                 one.address,
@@ -62,8 +62,8 @@ def list_peers(server: ServerContext) -> list[Peer]:
     return peers
 
 
-class ListPeers(LeaderRequest[list[Peer]], frozen=True, tag="Operator.RaftGetConfiguration"):
-    async def execute(self, server: ServerContext) -> list[Peer]:
+class ListPeers(LeaderRequest[list[RaftPeer]], frozen=True, tag="Operator.RaftGetConfiguration"):
+    async def execute(self, server: ServerContext) -> list[RaftPeer]:
         return list_peers(server)
 
 
@@ -114,17 +114,17 @@ class TransferLeader(LeaderRequest[bool], frozen=True, tag="Operator.TransferLea
         return server.core.role is not Role.LEADER
 
 
-class Health(msgspec.Struct, frozen=True):
+class AutopilotServerHealth(msgspec.Struct, frozen=True):
     """The health of one server, as the leader sees it."""
 
-    peer: Peer
+    peer: RaftPeer
     silent_ns: int
     """The time since the leader's last contact with the server."""
     term: int
     healthy: bool
 
 
-def assess_server_health(server: ServerContext) -> list[Health]:
+def assess_server_health(server: ServerContext) -> list[AutopilotServerHealth]:
     """Return the health of every Raft peer. `server` must be the leader."""
     core, autopilot = server.core, get_cluster(server.driver.machine.store).autopilot
     found = []
@@ -135,18 +135,18 @@ def assess_server_health(server: ServerContext) -> list[Health]:
             silent_ns <= max(autopilot.last_contact_threshold_ns, LAST_CONTACT_NS_MIN)
             and core.last_index - peer.last_index <= autopilot.max_trailing_logs
         )
-        found.append(Health(peer, silent_ns, core.term, healthy))
+        found.append(AutopilotServerHealth(peer, silent_ns, core.term, healthy))
     return found
 
 
-class GetServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
+class GetServerHealth(LeaderRequest[list[AutopilotServerHealth]], frozen=True, tag="Operator.ServerHealth"):
     """A request for the health of every Raft peer, as the leader sees it."""
 
-    async def execute(self, server: ServerContext) -> list[Health]:
+    async def execute(self, server: ServerContext) -> list[AutopilotServerHealth]:
         return assess_server_health(server)
 
 
-def compute_failure_tolerance(servers: Sequence[Health]) -> int:
+def compute_failure_tolerance(servers: Sequence[AutopilotServerHealth]) -> int:
     """Return how many more voters can fail without losing the quorum."""
     voters = [one for one in servers if one.peer.voter]
     return max(0, sum(one.healthy for one in voters) - (len(voters) // 2 + 1))

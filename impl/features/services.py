@@ -24,7 +24,7 @@ from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import catalog, maintenance
 from splitbrain.impl.features.catalog import CRITICAL, PASSING, WARNING, Service
-from splitbrain.impl.features.content_hash import content_hash
+from splitbrain.impl.features.content_hash import compute_content_hash
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http import body
@@ -124,7 +124,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         if self.tcp and not self.tcp.rpartition(":")[2].isdecimal():
             raise _make_invalid_check_error(f"{self.tcp!r} is not HOST:PORT")
         try:
-            catalog.check_names(self.check_id, self.id, name, self.name)
+            catalog.reject_names_with_nul(self.check_id, self.id, name, self.name)
         except catalog.InvalidChange as error:
             raise _make_invalid_check_error(str(error)) from None
         after_ns = _parse_duration_ns(self.deregister_critical_service_after)
@@ -203,7 +203,7 @@ class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
             self.socket_path,
         )
         try:
-            catalog.check_names(given.id, given.service)
+            catalog.reject_names_with_nul(given.id, given.service)
             return given.to_row(node)
         except catalog.InvalidChange as error:
             raise HttpError(400, str(error)) from None
@@ -246,7 +246,9 @@ def _parse_duration_ns(given: Duration) -> int:
         raise HttpError(400, f"Request decode failed: invalid duration: {error}") from None
 
 
-def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) -> AgentConfig:
+def add_service_and_check_definitions(
+    config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]
+) -> AgentConfig:
     """Return `config` with the services and checks that the configuration files define.
 
     Raises ValueError, which names the invalid definition.
@@ -303,7 +305,7 @@ async def _register_service(exchange: Exchange) -> Response:
     authority.require(WRITE, "service", service.name)
     _authorize_service_write(exchange, authority, service.id)
     token = given.token or exchange.request_token
-    await exchange.agent.local.register(service, probes, token, alone=alone)
+    await exchange.agent.local.register_service(service, probes, token, alone=alone)
     return await _respond_after_catalog_sync(exchange)
 
 
@@ -335,7 +337,7 @@ async def _respond_after_catalog_sync(exchange: Exchange) -> Response:
 async def _deregister_service(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     _authorize_service_write(exchange, await exchange.resolve_token(), id_)
-    if not await exchange.agent.local.deregister(id_):
+    if not await exchange.agent.local.deregister_service(id_):
         raise _make_unknown_id_error("service", id_)
     return await _respond_after_catalog_sync(exchange)
 
@@ -394,7 +396,7 @@ async def _authorize_and_get_service_json(exchange: Exchange, id_: str) -> dict[
 
 
 def _add_content_hash(shown: dict[str, Any]) -> dict[str, Any]:
-    return {**shown, "ContentHash": content_hash(shown)}
+    return {**shown, "ContentHash": compute_content_hash(shown)}
 
 
 async def _set_service_maintenance(exchange: Exchange) -> Response:

@@ -23,7 +23,7 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.feature import Feature, Leader, apply_all
+from splitbrain.impl.features.feature import Feature, LeaderContext, apply_commands_in_batches
 from splitbrain.impl.formats.durations import DURATION_NS_MAX, format_duration, parse_duration
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
@@ -199,7 +199,7 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
 # --- Leader duties
 
 
-async def expire_sessions(leader: Leader) -> None:
+async def expire_sessions(leader: LeaderContext) -> None:
     """Keep destroying the sessions whose TTL has expired."""
     signs = leader.session_renewals
     signs.clear()
@@ -214,13 +214,13 @@ async def expire_sessions(leader: Leader) -> None:
                 one for one in sessions if now_ns - signs.setdefault(one.id, now_ns) > TTL_FACTOR * one.ttl_ns
             ]
             signs |= dict.fromkeys((one.id for one in over), ENDING)
-            await apply_all(leader, [Destroy(one.id) for one in over])
+            await apply_commands_in_batches(leader, [Destroy(one.id) for one in over])
             await leader.clock.sleep(POLL_NS)
     finally:
         signs.clear()
 
 
-async def expire_lock_delays(leader: Leader) -> None:
+async def expire_lock_delays(leader: LeaderContext) -> None:
     """Keep removing the lock delays that have elapsed."""
     began_ns: dict[LockDelay, int] = {}
     while True:
@@ -317,7 +317,7 @@ def session_to_json(one: Session) -> dict[str, Any]:
 async def _create_session(exchange: Exchange) -> Response:
     config = exchange.agent.config
     given = await body.read(exchange, SessionBody, optional=True)
-    session = given.to_session(exchange.agent.new_id(), config.node_name, config.session_ttl_ns_min)
+    session = given.to_session(exchange.agent.generate_uuid(), config.node_name, config.session_ttl_ns_min)
     failure = await exchange.apply(Create(session))
     if failure:
         raise RequestFailed(f"apply failed: {failure}")

@@ -33,14 +33,14 @@ from msgspec.structs import force_setattr
 from sortedcontainers import SortedDict
 
 from splitbrain.impl.features import catalog, cluster, kv, sessions
-from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, Version
-from splitbrain.impl.features.feature import Feature, Leader
+from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, LastChangeIndex
+from splitbrain.impl.features.feature import Feature, LeaderContext
 from splitbrain.impl.features.integrity import find_inconsistency
-from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
+from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, BrokenArchive, pack, unpack
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import LeaderRequest, Reply, RequestFailed, ServerContext, ServerRequest
-from splitbrain.impl.state import Command, GarbledSnapshot, LongCommand, Schema, Store
+from splitbrain.impl.state import Command, GarbledSnapshot, IncrementalCommand, Schema, Store
 from splitbrain.impl.state.machine import read_snapshot
 
 SECOND_NS = 1_000_000_000
@@ -86,10 +86,10 @@ class SavedSnapshot(msgspec.Struct, frozen=True):
 
 async def _take_snapshot(server: ServerContext) -> SavedSnapshot:
     driver, core = server.driver, server.core
-    view = driver.machine.view().without(PARTS)
+    view = driver.machine.capture_view().without_table(PARTS)
     index = view.last_applied
     servers = tuple((one.id, one.address) for one in core.configuration.servers)
-    meta = Meta(index, core.term_at(index), server.wall_ns(), servers)
+    meta = ArchiveMetadata(index, core.term_at(index), server.wall_ns(), servers)
     contact_ms = (driver.leader_contact_age_ns() or 0) // 1_000_000
     return SavedSnapshot(await pack(meta, view.encode_chunks()), index, contact_ms)
 
@@ -155,7 +155,7 @@ class _DecodedSnapshotState:
     failure: str = ""
 
 
-class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
+class Restore(IncrementalCommand[str], frozen=True, tag="restore-snapshot"):
     """A command that replaces the state with the staged parts. Returns an error message, or ""."""
 
     restore: str
@@ -194,7 +194,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         there = cluster.get_cluster(store)
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
-        store[VERSIONS].put(index, Version(GONE, index))
+        store[VERSIONS].put(index, LastChangeIndex(GONE, index))
         _preserve_lock_safety_after_restore(store, index, held, ready.lock_indexes)
         store.mark_all_tables_replaced()
         return ""
@@ -262,7 +262,7 @@ def _preserve_lock_safety_after_restore(
             store[kv.PAIRS].put(index, msgspec.structs.replace(pair, lock_index=lock_index))
 
 
-async def discard_abandoned_restores(leader: Leader) -> None:
+async def discard_abandoned_restores(leader: LeaderContext) -> None:
     """Keep discarding the staged parts of restores that were never finished. This is a leader duty."""
     since_ns: dict[tuple[str, int], int] = {}
     while True:
@@ -291,7 +291,9 @@ async def _handle_restore_request(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
     await exchange.request(RestorePreflight(), at_once=True)
     agent = exchange.agent
-    await restore(await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
+    await restore(
+        await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.generate_uuid(), exchange.apply
+    )
     return Response(200)
 
 

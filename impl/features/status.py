@@ -17,7 +17,7 @@ class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
 
     async def execute(self, server: ServerContext) -> str:
         leader = server.core.leader
-        address = None if leader is None else server.address_of(leader)
+        address = None if leader is None else server.find_server_address(leader)
         return "" if address is None else join_host_port(*address)
 
 

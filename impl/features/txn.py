@@ -96,7 +96,7 @@ class CatalogResult(msgspec.Struct, frozen=True, omit_defaults=True):
     check: Check | None = None
 
 
-class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
+class TransactionResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """The result of a transaction. If it has `failures`, it was rolled back and the other fields are
     empty."""
 
@@ -105,23 +105,23 @@ class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
     rows: tuple[CatalogResult, ...] = ()
 
 
-class Transaction(Command[Outcome], frozen=True, tag="txn"):
+class Transaction(Command[TransactionResult], frozen=True, tag="txn"):
     """A command that applies all of its operations or none."""
 
     operations: Operations
 
-    def validation_error(self) -> str:
+    def find_validation_error(self) -> str:
         rows = [row for one in self.operations for row in (one.service, one.check) if row is not None]
         return catalog.TOO_DEEP if any(map(catalog.is_nested_too_deeply, rows)) else ""
 
-    def apply(self, store: Store, index: int) -> Outcome:
-        store.begin()
+    def apply(self, store: Store, index: int) -> TransactionResult:
+        store.begin_transaction()
         outcome = run(store, index, self.operations)
-        store.end(keep=not outcome.failures)
+        store.end_transaction(keep=not outcome.failures)
         return outcome
 
 
-class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
+class ReadOnlyTransaction(Query[TransactionResult], frozen=True, tag="Txn.Read"):
     """A query that runs a read-only transaction."""
 
     operations: Operations
@@ -130,7 +130,7 @@ class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
         if not is_read_only(self.operations):
             raise ValueError("a read-only transaction cannot contain a write")
 
-    def execute(self, store: Store) -> tuple[int, Outcome]:
+    def execute(self, store: Store) -> tuple[int, TransactionResult]:
         return store[kv.PAIRS].index, run(store, 0, self.operations)
 
 
@@ -143,7 +143,7 @@ def is_read_only(operations: Sequence[Operation]) -> bool:
     return not any(operation.verb in CHANGES for operation in operations)
 
 
-def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
+def run(store: Store, index: int, operations: Sequence[Operation]) -> TransactionResult:
     """Run all operations and collect their results or failures. The caller must roll back after a failure."""
     pairs: list[kv.Pair] = []
     failures: list[OperationError] = []
@@ -156,7 +156,11 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
                 pairs += _run_kv_operation(store, index, operation)
         except (_OperationFailed, catalog.InvalidChange) as failure:
             failures.append(OperationError(number, str(failure)))
-    return Outcome((), tuple(failures)) if failures else Outcome(tuple(pairs), (), tuple(rows))
+    return (
+        TransactionResult((), tuple(failures))
+        if failures
+        else TransactionResult(tuple(pairs), (), tuple(rows))
+    )
 
 
 def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
@@ -391,9 +395,9 @@ class _ErrorJson(msgspec.Struct, frozen=True, rename="pascal"):
 async def _handle_txn_request(exchange: Exchange) -> Response:
     operations, failures = _parse_operations(exchange, await _read_body(exchange))
     if failures:
-        return _make_outcome_response(exchange, Outcome(failures=failures))
+        return _make_outcome_response(exchange, TransactionResult(failures=failures))
     if is_read_only(operations):
-        reply = await exchange.request(Read(operations), at_once=True)
+        reply = await exchange.request(ReadOnlyTransaction(operations), at_once=True)
         about = {
             "Index": reply.index,
             "LastContact": reply.last_contact_ms,
@@ -470,7 +474,7 @@ def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
 
 
 def _make_outcome_response(
-    exchange: Exchange, outcome: Outcome, about: Mapping[str, Any] = MappingProxyType({})
+    exchange: Exchange, outcome: TransactionResult, about: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
     """Build the HTTP response to a transaction: its results, or its errors with status 409.
 
@@ -500,5 +504,7 @@ def _make_parse_error(why: object) -> HttpError:
 
 
 FEATURE = Feature(
-    queries=(Read,), commands=(Transaction,), routes={"/v1/txn": Route(("PUT",), _handle_txn_request)}
+    queries=(ReadOnlyTransaction,),
+    commands=(Transaction,),
+    routes={"/v1/txn": Route(("PUT",), _handle_txn_request)},
 )

@@ -23,7 +23,7 @@ MESH = ("connect-proxy", "ingress-gateway", "mesh-gateway", "terminating-gateway
 log = logging.getLogger("agent.operator")
 
 
-class Usage(msgspec.Struct, frozen=True, rename="pascal"):
+class ServiceUsage(msgspec.Struct, frozen=True, rename="pascal"):
     """The service counts of one datacenter."""
 
     services: int
@@ -33,13 +33,13 @@ class Usage(msgspec.Struct, frozen=True, rename="pascal"):
     """The number of instances, excluding the `consul` service and the service mesh's proxies and gateways."""
 
 
-class CountLocalUsage(Query[Usage], frozen=True, tag="Operator.Usage"):
-    def execute(self, store: Store) -> tuple[int, Usage]:
+class CountLocalUsage(Query[ServiceUsage], frozen=True, tag="Operator.Usage"):
+    def execute(self, store: Store) -> tuple[int, ServiceUsage]:
         index = get_last_change_index(store, ALL_SERVICES)
         return index, store.result_cache.get("usage", index, lambda: count_usage(store))
 
 
-def count_usage(store: Store) -> Usage:
+def count_usage(store: Store) -> ServiceUsage:
     names, ordinary, mesh = set(), 0, dict.fromkeys(MESH, 0)
     for one in store[SERVICES]:
         names.add(one.name.lower())
@@ -49,16 +49,16 @@ def count_usage(store: Store) -> Usage:
             ordinary += 1
         if one.connect.get("Native"):
             mesh[NATIVE] += 1
-    return Usage(len(names), len(store[SERVICES]), mesh, ordinary)
+    return ServiceUsage(len(names), len(store[SERVICES]), mesh, ordinary)
 
 
-class CountRemoteUsage(ServerRequest[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage"):
+class CountRemoteUsage(ServerRequest[dict[str, ServiceUsage]], frozen=True, tag="Operator.GlobalUsage"):
     """A request for the usage of every other datacenter. Those that do not respond are left out."""
 
     options: Options = Options()
     """The caller's options, with the token that each datacenter authorizes separately."""
 
-    async def execute(self, server: ServerContext) -> dict[str, Usage]:
+    async def execute(self, server: ServerContext) -> dict[str, ServiceUsage]:
         found = {}
         for datacenter in server.datacenters():
             try:

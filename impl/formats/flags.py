@@ -20,7 +20,7 @@ class UnknownFlag(Exception):
         self.argument = argument
 
 
-class MissingValue(Exception):
+class MissingFlagValue(Exception):
     """The flag `name` takes a value, but is the last argument."""
 
     def __init__(self, name: str) -> None:
@@ -50,10 +50,10 @@ def pop_flags(
         elif arguments:
             yield name, arguments.pop(0)
         else:
-            raise MissingValue(name)
+            raise MissingFlagValue(name)
 
 
-def parse_switch(text: str) -> bool:
+def parse_boolean_flag(text: str) -> bool:
     """Parse the text of a boolean flag. Raises ValueError if it is not a boolean."""
     if text.lower() not in _SWITCH_VALUES:
         raise ValueError(f"{text!r} is neither true nor false")

@@ -60,7 +60,7 @@ def unwrap_blocks(value: Any) -> Any:
     return value
 
 
-def is_too_deep(value: Any) -> bool:
+def exceeds_max_nesting(value: Any) -> bool:
     """Return whether objects and lists are nested more than DEPTH_MAX deep in a parsed document."""
     level = [value]
     for _ in range(DEPTH_MAX + 1):
@@ -380,7 +380,7 @@ def _parse_json(text: str) -> dict[str, Any]:
         raise HclError(1, 1, TOO_DEEP) from None
     except ValueError as error:
         raise HclError(1, 1, str(error)) from None
-    if is_too_deep(document):
+    if exceeds_max_nesting(document):
         raise HclError(1, 1, TOO_DEEP)
     return document
 

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.impl.formats.versions import describe_newer_version
+from splitbrain.impl.formats.versions import format_newer_version_error
 
 FORMAT = "proconsul"
 VERSION = 1000
@@ -41,7 +41,7 @@ class BrokenArchive(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Meta:
+class ArchiveMetadata:
     """The metadata of a snapshot archive."""
 
     index: int
@@ -71,7 +71,7 @@ class Meta:
         }
 
 
-async def pack(meta: Meta, state: Iterable[bytes]) -> bytes:
+async def pack(meta: ArchiveMetadata, state: Iterable[bytes]) -> bytes:
     """Build an archive from the chunks of `state`, yielding to the event loop between them."""
     pieces, size, digest = [], 0, hashlib.sha256()
     for piece in state:
@@ -128,7 +128,7 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
         )
     version = meta.get("Version")
     if isinstance(version, int) and version > VERSION:
-        raise BrokenArchive(describe_newer_version(version, VERSION))
+        raise BrokenArchive(format_newer_version_error(version, VERSION))
     return meta, files[STATE]
 
 

@@ -18,13 +18,13 @@ class _VersionField(msgspec.Struct):
     version: int = 1
 
 
-def describe_newer_version(found: int, known: int) -> str:
+def format_newer_version_error(found: int, known: int) -> str:
     """Return the error message for data whose format version, `found`, is newer than this release can
     read."""
     return f"format version {found} is newer, and this program knows version {known}: {USE_NEWER}"
 
 
-def add_version(content: msgspec.Struct, version: int) -> dict[str, Any]:
+def to_versioned_dict(content: msgspec.Struct, version: int) -> dict[str, Any]:
     """Return the fields of `content` as a map that also holds `version`."""
     return {"version": version, **msgspec.to_builtins(content, builtin_types=(bytes,))}
 

@@ -43,7 +43,7 @@ from .effects import (
     Status,
     UserEvent,
 )
-from .errors import InvalidName, MalformedMessage, TooLarge
+from .errors import InvalidName, MalformedMessage, PayloadTooLarge
 from .serf import NAME_BYTES_MAX, Gossip
 from .stream import StreamReader
 
@@ -66,11 +66,11 @@ __all__ = [
     "Member",
     "MemberChanged",
     "OpenStream",
+    "PayloadTooLarge",
     "Query",
     "QueryResult",
     "SendDatagram",
     "Status",
     "StreamReader",
-    "TooLarge",
     "UserEvent",
 ]

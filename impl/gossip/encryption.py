@@ -25,7 +25,7 @@ from collections.abc import Callable, Sequence
 from . import wire
 from .errors import MalformedMessage
 from .stream import StreamReader
-from .wire import Kind
+from .wire import MessageKind
 
 OVERHEAD_BYTES = 29
 """The number of bytes that encryption adds to a message."""
@@ -104,7 +104,7 @@ class Keyring:
 
     def encrypt_stream(self, message: bytes) -> bytes:
         """Encrypt a stream's message, and prefix it with its type and length."""
-        header = bytes((Kind.ENCRYPT,)) + (len(message) + OVERHEAD_BYTES).to_bytes(4, "big")
+        header = bytes((MessageKind.ENCRYPT,)) + (len(message) + OVERHEAD_BYTES).to_bytes(4, "big")
         return header + self.encrypt(message, header)
 
 
@@ -125,7 +125,7 @@ class EncryptedStreamReader:
         self._data += data
         if not self._data:
             return None
-        if self._data[0] != Kind.ENCRYPT:
+        if self._data[0] != MessageKind.ENCRYPT:
             if self._required:
                 raise MalformedMessage("it is not encrypted, but this pool requires encryption")
             self._plain = StreamReader()

@@ -7,7 +7,7 @@ class MalformedMessage(Exception):
     """A peer sent bytes that are not a message; the text says why. Close the stream or drop the packet."""
 
 
-class TooLarge(ValueError):
+class PayloadTooLarge(ValueError):
     """Tags or a user event do not fit into the protocol's limit. Shorten them."""
 
 

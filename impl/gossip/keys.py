@@ -48,7 +48,7 @@ def decode_request(payload: bytes) -> bytes:
     return FieldReader("key request", wire.unpack(payload[1:])).read_bytes("Key", wire.PACKET_BYTES_MAX)
 
 
-def encode_report(report: KeyringResponse) -> bytes:
+def encode_keyring_response(report: KeyringResponse) -> bytes:
     fields = {
         "Result": report.succeeded,
         "Message": report.message,
@@ -58,7 +58,7 @@ def encode_report(report: KeyringResponse) -> bytes:
     return _RESPONSE + wire.pack(fields)
 
 
-def decode_report(payload: bytes) -> KeyringResponse:
+def decode_keyring_response(payload: bytes) -> KeyringResponse:
     """Decode the response to a keyring query. Raises MalformedMessage."""
     if payload[:1] != _RESPONSE:
         raise MalformedMessage("the payload is not a key response")

@@ -120,13 +120,13 @@ def decode_response(payload: bytes) -> Response:
     )
 
 
-def encode_relay(to: Address, name: str, message: bytes) -> bytes:
+def encode_relayed_response(to: Address, name: str, message: bytes) -> bytes:
     """Encode a request to relay `message` to the member `name` at the address `to`."""
     address = {"IP": wire.pack_ip_address(to[0]), "Port": to[1], "Zone": ""}
     return RELAY + wire.pack({"DestAddr": address, "DestName": name}) + message
 
 
-def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
+def decode_relayed_response(payload: bytes) -> tuple[Address, str, bytes]:
     """Return the destination address, destination name and message of a relay request.
 
     Raises MalformedMessage.

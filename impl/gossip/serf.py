@@ -24,9 +24,9 @@ from .broadcasts import TransmitQueue
 from .config import Config
 from .copy_on_write import CopyOnWriteDict
 from .effects import Address, Query, QueryResult, UserEvent
-from .errors import InvalidName, MalformedMessage, TooLarge
+from .errors import InvalidName, MalformedMessage, PayloadTooLarge
 from .serf_membership import LAMPORT_STEP_MAX, QUEUE_DEPTH_MAX, LamportClock, SerfMembership
-from .serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, UserState
+from .serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, SerfPushPullState
 from .table import Node
 from .timers import Timer
 from .wire import ALIVE
@@ -50,7 +50,8 @@ class _PendingQuery:
 class Gossip(SerfMembership):
     """One agent's Serf instance in a gossip pool.
 
-    The constructor raises `InvalidName`, `TooLarge` for the tags, or ValueError for an invalid IP address.
+    The constructor raises `InvalidName`, `PayloadTooLarge` for the tags, or ValueError for an invalid IP
+    address.
     """
 
     def __init__(
@@ -75,12 +76,12 @@ class Gossip(SerfMembership):
     # --- interface for the shell
 
     def send_user_event(self, name: str, payload: bytes, coalesce: bool, now_ns: int) -> None:
-        """Send a user event to all members, including this agent. Raises `TooLarge`."""
+        """Send a user event to all members, including this agent. Raises `PayloadTooLarge`."""
         self._advance_clock(now_ns)
         event = EventMessage(self._event_clock.time, name, payload, coalesce)
         size, size_max = len(serf_messages.encode(event)), self.config.user_event_bytes_max
         if size > size_max:
-            raise TooLarge(f"user event {name!r} takes {size} bytes, {size_max} are allowed")
+            raise PayloadTooLarge(f"user event {name!r} takes {size} bytes, {size_max} are allowed")
         self._event_clock.increment()
         self._handle_user_event(event)
         self._queue_broadcast(self._events_queue, event)
@@ -88,7 +89,7 @@ class Gossip(SerfMembership):
     def send_query(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
         """Send a query to all members, including this agent, and return its id.
 
-        A `QueryResult` effect with that id follows. Raises `TooLarge`.
+        A `QueryResult` effect with that id follows. Raises `PayloadTooLarge`.
         """
         self._advance_clock(now_ns)
         id_ = self._random.getrandbits(31)
@@ -98,7 +99,9 @@ class Gossip(SerfMembership):
         timeout_ns = formulas.query_timeout_ns(self.config.gossip_interval_ns, self._table.live_count)
         encoded = queries.encode(query, timeout_ns)
         if len(encoded) > queries.BYTES_MAX:
-            raise TooLarge(f"query {name!r} takes {len(encoded)} bytes, {queries.BYTES_MAX} are allowed")
+            raise PayloadTooLarge(
+                f"query {name!r} takes {len(encoded)} bytes, {queries.BYTES_MAX} are allowed"
+            )
         timer = self._timers.call_at(self._now + timeout_ns, partial(self._finish_query, id_))
         self._open_queries[id_] = _PendingQuery(query.lamport_time, self._table.live_count, timer, {})
         self._handle_query(encoded)
@@ -141,7 +144,9 @@ class Gossip(SerfMembership):
         message = queries.encode_response(response)
         self._send(query.asker, wire.encode(wire.User(message)), self._table.get(query.asker_name))
         if 0 < query.relay_factor < len(self._records):
-            relay = wire.encode(wire.User(queries.encode_relay(query.asker, query.asker_name, message)))
+            relay = wire.encode(
+                wire.User(queries.encode_relayed_response(query.asker, query.asker_name, message))
+            )
             for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay_query_responses):
                 self._send(node.address, relay, node)
 
@@ -150,7 +155,7 @@ class Gossip(SerfMembership):
 
     def _relay_query_response(self, payload: bytes) -> None:
         """Forward a relayed response to the query's originator. Raises MalformedMessage."""
-        to, name, message = queries.decode_relay(payload)
+        to, name, message = queries.decode_relayed_response(payload)
         self._send(to, wire.encode(wire.User(message)), self._table.get(name))
 
     def _record_response(self, response: queries.Response) -> None:
@@ -228,7 +233,7 @@ class Gossip(SerfMembership):
     # --- push/pull
 
     def _encode_user_state(self, join: bool) -> bytes:
-        state = UserState(
+        state = SerfPushPullState(
             lamport_time=self._clock.time,
             status_times={record.name: record.status_time for record in self._records.values()},
             left=tuple(self._left),

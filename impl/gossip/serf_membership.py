@@ -150,7 +150,7 @@ class SerfMembership(Memberlist):
         """Return all known members, including this agent, sorted by name."""
         return [self._make_member(self._records[name]) for name in sorted(self._records)]
 
-    def member(self, name: str) -> Member | None:
+    def get_member(self, name: str) -> Member | None:
         """Return the member with this name, or None if it is unknown."""
         record = self._records.get(name)
         return None if record is None else self._make_member(record)
@@ -160,7 +160,7 @@ class SerfMembership(Memberlist):
         """This agent's current network coordinate."""
         return self._coordinates.own_coordinate
 
-    def coordinate_of(self, name: str) -> Coordinate | None:
+    def get_member_coordinate(self, name: str) -> Coordinate | None:
         """Return the coordinate that a member reported in its last ack, or None if it has reported none."""
         return self._coordinates.get(name)
 

@@ -17,7 +17,7 @@ from enum import IntEnum
 from typing import Any
 
 from . import wire
-from .errors import MalformedMessage, TooLarge
+from .errors import MalformedMessage, PayloadTooLarge
 from .wire import FieldReader
 
 _TAGS = 0xFF
@@ -70,7 +70,7 @@ class EventBucket:
 
 
 @dataclass(frozen=True, slots=True)
-class UserState:
+class SerfPushPullState:
     """The state that Serf adds to a push/pull."""
 
     lamport_time: int
@@ -136,7 +136,7 @@ def decode(data: bytes) -> Message | None:
             raise MalformedMessage(f"Serf message type {kind}")
 
 
-def encode_state(state: UserState) -> bytes:
+def encode_state(state: SerfPushPullState) -> bytes:
     fields = {
         "LTime": state.lamport_time,
         "StatusLTimes": dict(state.status_times),
@@ -155,7 +155,7 @@ def encode_state(state: UserState) -> bytes:
     return bytes((_MessageType.PUSH_PULL,)) + wire.pack(fields)
 
 
-def decode_state(data: bytes) -> UserState:
+def decode_state(data: bytes) -> SerfPushPullState:
     """Decode the user state of a push/pull. Raises `MalformedMessage`."""
     if data[:1] != bytes((_MessageType.PUSH_PULL,)):
         raise MalformedMessage("user state is not Serf's push/pull")
@@ -165,7 +165,7 @@ def decode_state(data: bytes) -> UserState:
         type(time) is int and 0 <= time <= LAMPORT_MAX for time in times.values()
     ):
         raise fields.make_error("StatusLTimes", "is not a map of Lamport times")
-    return UserState(
+    return SerfPushPullState(
         lamport_time=_read_lamport_time(fields, "LTime"),
         status_times=dict(
             zip(_decode_utf8_names(fields, "StatusLTimes", times), times.values(), strict=True)
@@ -178,10 +178,10 @@ def decode_state(data: bytes) -> UserState:
 
 
 def encode_tags(tags: Mapping[str, str]) -> bytes:
-    """Encode tags as member metadata. Raises `TooLarge` above 512 bytes."""
+    """Encode tags as member metadata. Raises `PayloadTooLarge` above 512 bytes."""
     meta = bytes((_TAGS,)) + wire.pack(dict(tags))
     if len(meta) > wire.META_BYTES_MAX:
-        raise TooLarge(f"tags take {len(meta)} bytes, {wire.META_BYTES_MAX} are allowed")
+        raise PayloadTooLarge(f"tags take {len(meta)} bytes, {wire.META_BYTES_MAX} are allowed")
     return meta
 
 

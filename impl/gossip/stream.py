@@ -15,12 +15,12 @@ import msgpack
 
 from . import wire
 from .errors import MalformedMessage
-from .wire import FieldReader, Kind
+from .wire import FieldReader, MessageKind
 
 
 def encode_user_message(payload: bytes) -> bytes:
     """Encode a user message for a stream, with a header that gives its length."""
-    return bytes((Kind.USER,)) + wire.pack({"UserMsgLen": len(payload)}) + payload
+    return bytes((MessageKind.USER,)) + wire.pack({"UserMsgLen": len(payload)}) + payload
 
 
 class StreamReader:
@@ -52,32 +52,32 @@ class StreamReader:
             self._tail += data
         else:
             self._unpacker.feed(data)
-            if self._kind == Kind.PUSH_PULL:
+            if self._kind == MessageKind.PUSH_PULL:
                 self._body += data
         return self._read_message()
 
     def _read_message(self) -> wire.StreamMessage | None:
         match self._kind:
-            case Kind.COMPRESS if self._compressible:
+            case MessageKind.COMPRESS if self._compressible:
                 value = self._read_next_value()
                 return None if value is _MISSING else self._decompress(value)
-            case Kind.PUSH_PULL:
+            case MessageKind.PUSH_PULL:
                 return self._read_push_pull()
-            case Kind.USER:
+            case MessageKind.USER:
                 payload = self._read_trailing_bytes("user message", "UserMsgLen")
                 return None if payload is None else wire.User(payload)
-            case Kind.PING | Kind.ACK | Kind.ERROR:
+            case MessageKind.PING | MessageKind.ACK | MessageKind.ERROR:
                 value = self._read_next_value()
                 return None if value is _MISSING else self._decode_ping_ack_or_error(value)
-            case Kind.ENCRYPT:
+            case MessageKind.ENCRYPT:
                 raise MalformedMessage("it is encrypted, and this agent has no key (encrypt)")
             case _:
                 raise MalformedMessage(f"message type {self._kind} on a stream")
 
     def _decode_ping_ack_or_error(self, value: object) -> wire.Ping | wire.Ack | wire.ErrorReply:
-        if self._kind == Kind.PING:
+        if self._kind == MessageKind.PING:
             return wire.decode_ping(value)
-        return wire.decode_ack(value) if self._kind == Kind.ACK else wire.decode_error(value)
+        return wire.decode_ack(value) if self._kind == MessageKind.ACK else wire.decode_error(value)
 
     def _decompress(self, value: object) -> wire.StreamMessage:
         inner = StreamReader()

@@ -37,7 +37,7 @@ from .effects import Address, Effect, LogWarning
 from .suspicion import Suspicion
 from .table import Node, NodeTable
 from .timers import Timer, TimerHeap
-from .wire import ALIVE, DEAD, LEFT, SUSPECT, Alive, Dead, NodeState, State, Suspect, Versions
+from .wire import ALIVE, DEAD, LEFT, SUSPECT, Alive, Dead, MemberState, NodeState, Suspect, Versions
 
 VERSIONS: Versions = (1, 5, 2, 2, 5, 5)
 """The minimum, maximum and current versions of memberlist's protocol and of Serf's, as in Serf 0.9."""
@@ -324,7 +324,7 @@ class Swim:
             if node is not None and state.state is not SUSPECT and node.matches_remote_state(state):
                 continue  # Fast path: in a large pool nearly all states are unchanged.
             match state.state:
-                case State.ALIVE:
+                case MemberState.ALIVE:
                     self._handle_alive_update(
                         Alive(
                             state.incarnation,
@@ -335,11 +335,11 @@ class Swim:
                             state.versions,
                         )
                     )
-                case State.LEFT:
+                case MemberState.LEFT:
                     self._handle_dead_update(Dead(state.incarnation, state.name, state.name))
-                case State.DEAD:
+                case MemberState.DEAD:
                     self._merge_dead_member_state(state)
-                case State.SUSPECT:
+                case MemberState.SUSPECT:
                     self._handle_suspect_update(Suspect(state.incarnation, state.name, self.name))
 
     def _merge_dead_member_state(self, state: NodeState) -> None:

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 
 from .copy_on_write import CopyOnWriteDict
 from .effects import Address
-from .wire import DEAD, LEFT, NodeState, State, Versions, unpack_address
+from .wire import DEAD, LEFT, MemberState, NodeState, Versions, unpack_address
 
 
 @dataclass(slots=True, eq=False)
@@ -36,7 +36,7 @@ class Node:
     meta: bytes
     versions: Versions
     incarnation: int
-    state: State
+    state: MemberState
     changed_ns: int
     _wire_state: NodeState | None = None
 
@@ -127,7 +127,7 @@ class NodeTable:
         self._order[place], self._order[-1] = self._order[-1], self._order[place]
         self._live += not node.is_gone
 
-    def set_state(self, node: Node, state: State, now_ns: int) -> None:
+    def set_state(self, node: Node, state: MemberState, now_ns: int) -> None:
         """Set a node's state. All state changes must use this method, which maintains the count of live
         nodes."""
         was_gone = node.is_gone

@@ -54,7 +54,7 @@ Versions = tuple[int, int, int, int, int, int]
 """Protocol min, max, current; delegate protocol min, max, current."""
 
 
-class Kind(IntEnum):
+class MessageKind(IntEnum):
     """The type of a memberlist message, which is its first byte on the wire."""
 
     PING = 0
@@ -76,10 +76,10 @@ class Kind(IntEnum):
 (
     _PING, _INDIRECT_PING, _ACK, _SUSPECT, _ALIVE, _DEAD, _PUSH_PULL, _COMPOUND, _USER, _COMPRESS, _ENCRYPT,
     _NACK, _CRC, _ERROR,
-) = (bytes((kind,)) for kind in Kind)  # fmt: skip
+) = (bytes((kind,)) for kind in MessageKind)  # fmt: skip
 
 
-class State(IntEnum):
+class MemberState(IntEnum):
     """A member's state: alive, suspect, dead or left. The values are its encoding in a push/pull."""
 
     ALIVE = 0
@@ -88,7 +88,7 @@ class State(IntEnum):
     LEFT = 3
 
 
-ALIVE, SUSPECT, DEAD, LEFT = State
+ALIVE, SUSPECT, DEAD, LEFT = MemberState
 """Aliases for hot paths: Python 3.11 looks up a global ten times as fast as a member of an enum."""
 
 
@@ -162,7 +162,7 @@ class NodeState(NamedTuple):
     port: int
     meta: bytes
     incarnation: int
-    state: State
+    state: MemberState
     versions: Versions
 
 
@@ -441,7 +441,7 @@ def _decode_node_state_uncached(data: bytes) -> NodeState:
         port=fields.read_integer("Port", 0xFFFF),
         meta=fields.read_bytes("Meta", META_BYTES_MAX),
         incarnation=fields.read_integer("Incarnation", 0xFFFF_FFFF),
-        state=State(fields.read_integer("State", max(State))),
+        state=MemberState(fields.read_integer("State", max(MemberState))),
         versions=fields.read_versions(),
     )
 
@@ -454,13 +454,13 @@ def decode_error(value: object) -> ErrorReply:
 
 
 _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
-    Kind.PING: decode_ping,
-    Kind.INDIRECT_PING: _decode_indirect_ping,
-    Kind.ACK: decode_ack,
-    Kind.NACK: _decode_nack,
-    Kind.SUSPECT: _decode_suspect,
-    Kind.ALIVE: _decode_alive,
-    Kind.DEAD: _decode_dead,
+    MessageKind.PING: decode_ping,
+    MessageKind.INDIRECT_PING: _decode_indirect_ping,
+    MessageKind.ACK: decode_ack,
+    MessageKind.NACK: _decode_nack,
+    MessageKind.SUSPECT: _decode_suspect,
+    MessageKind.ALIVE: _decode_alive,
+    MessageKind.DEAD: _decode_dead,
 }
 
 

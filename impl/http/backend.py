@@ -12,7 +12,7 @@ from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.records import Check, CheckSpec, Event, Service
 from splitbrain.impl.requests import Options, Reply, Request
 from splitbrain.impl.state import Schema
-from splitbrain.impl.telemetry.samples import Samples
+from splitbrain.impl.telemetry.samples import MetricAggregates
 from splitbrain.impl.tls.settings import TlsContexts
 
 Result = TypeVar("Result")
@@ -36,11 +36,11 @@ class LocalState(Protocol):
     checks: dict[str, Check]
     next_change: asyncio.Event
 
-    async def register(
+    async def register_service(
         self, service: Service, probes: Iterable[CheckSpec], token: str = "", *, alone: bool = False
     ) -> None: ...
 
-    async def deregister(self, id_: str) -> bool: ...
+    async def deregister_service(self, id_: str) -> bool: ...
 
     async def add_check(self, probe: CheckSpec, token: str = "") -> None: ...
 
@@ -133,7 +133,7 @@ class Agent(Protocol):
         ...
 
     @property
-    def samples(self) -> Samples: ...
+    def samples(self) -> MetricAggregates: ...
 
     def stats(self) -> dict[str, dict[str, str]]: ...
 
@@ -141,10 +141,10 @@ class Agent(Protocol):
 
     def counters(self) -> dict[str, int]: ...
 
-    def new_id(self) -> str:
+    def generate_uuid(self) -> str:
         """Return a new random UUID."""
         ...
 
-    def wall_time(self) -> str:
+    def format_wall_time(self) -> str:
         """Return the wall-clock time in ISO 8601."""
         ...

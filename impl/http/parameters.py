@@ -110,7 +110,7 @@ def parse_key(path: bytes) -> str:
     return key
 
 
-def refuse_conflict(parameters: Parameters, *names: str) -> None:
+def reject_conflicting_parameters(parameters: Parameters, *names: str) -> None:
     """Raise HttpError 400 if more than one of the parameters `names` is present."""
     if sum(name in parameters for name in names) > 1:
         raise HttpError(400, f"Conflicting flags: {urlencode(sorted(parameters.items()))}\n")

@@ -24,7 +24,7 @@ class SnapshotMixin(TermMixin):
         A snapshot that is not newer than the current one is ignored. That happens when the leader's snapshot
         arrives while the caller writes its own.
         """
-        if snapshot.index <= self.snapshot_index():
+        if snapshot.index <= self.get_snapshot_index():
             return
         if snapshot.index > self.applied_index:
             raise self._make_invariant_violation(
@@ -55,13 +55,13 @@ class SnapshotMixin(TermMixin):
 
     def configuration_at(self, index: int) -> Configuration:
         """Return the configuration in force at `index`, to label a snapshot taken there."""
-        if not self.snapshot_index() <= index <= self._log.last_index:
+        if not self.get_snapshot_index() <= index <= self._log.last_index:
             raise self._make_invariant_violation(
                 f"the configuration at {index} is wanted, which is not in the log"
             )
         return self._configurations.configuration_at(index)
 
-    def snapshot_index(self) -> int:
+    def get_snapshot_index(self) -> int:
         """Return the last index that the newest snapshot covers, or 0 if there is no snapshot."""
         return 0 if self._snapshot is None else self._snapshot.index
 

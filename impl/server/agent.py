@@ -34,14 +34,14 @@ from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.guard import AclGuard
 from splitbrain.impl.server.joining import join_configured_addresses, resolve_addresses
-from splitbrain.impl.server.keyring import PoolKeys
-from splitbrain.impl.server.leadership import Leadership
+from splitbrain.impl.server.keyring import GossipKeyring
+from splitbrain.impl.server.leadership import LeaderTaskSupervisor
 from splitbrain.impl.server.links import RaftLinks
 from splitbrain.impl.server.local import LocalState
-from splitbrain.impl.server.membership import Membership
+from splitbrain.impl.server.membership import RaftMembershipManager
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.rate_limits import RateLimits
-from splitbrain.impl.server.recovery import recover
+from splitbrain.impl.server.recovery import apply_peers_file_recovery
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
@@ -55,7 +55,7 @@ from splitbrain.impl.server.servers import (
 from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage
-from splitbrain.impl.telemetry.samples import Samples
+from splitbrain.impl.telemetry.samples import MetricAggregates
 from splitbrain.impl.tls.settings import TlsContexts
 
 Result = TypeVar("Result")
@@ -82,7 +82,7 @@ class Agent:
         gossip: type[Gossip] = Gossip,
         state: type[StateMachine] = StateMachine,
         driver: type[Driver] = Driver,
-        leadership: type[Leadership] = Leadership,
+        leadership: type[LeaderTaskSupervisor] = LeaderTaskSupervisor,
     ) -> None:
         self.config = config
         self._ports = ports
@@ -119,7 +119,7 @@ class Agent:
             self._on_members_changed,
             self._on_user_event,
             "lan",
-            PoolKeys(config, ports, "lan"),
+            GossipKeyring(config, ports, "lan"),
         )
         self.wan: WanPool | None = None
         """The WAN pool. None on a client agent, and on a server whose WAN port is disabled."""
@@ -134,8 +134,8 @@ class Agent:
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
         RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
-        self._membership: Membership | None = None
-        self._leadership: Leadership | None = None
+        self._membership: RaftMembershipManager | None = None
+        self._leadership: LeaderTaskSupervisor | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._server_port: ServerPort | None = None
         self._requests = 0
@@ -210,7 +210,7 @@ class Agent:
         )
         if storage.cut is not None:
             log.warning("cut a torn tail off the log: %s", storage.cut)
-        restored = replace(restored, recovery=await recover(ports.disk, restored))
+        restored = replace(restored, recovery=await apply_peers_file_recovery(ports.disk, restored))
         raft_config = replace(
             RaftConfig.from_multiplier(config.raft_multiplier),
             append_entries_max=config.raft_append_entries_max,
@@ -228,7 +228,9 @@ class Agent:
             duties = (*DUTIES, self._guard.create_builtins_and_reap_tokens)
         self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._handle_rpc)
         await self._server_port.open()
-        self._membership = Membership(config, ports, self._driver, founder, self._router, self.members)
+        self._membership = RaftMembershipManager(
+            config, ports, self._driver, founder, self._router, self.members
+        )
         self._leadership = self._make_leadership(
             self._driver, ports.clock, self.members, (self._membership.reconcile_raft_with_gossip, *duties)
         )
@@ -242,7 +244,7 @@ class Agent:
                 lambda: get_cluster(machine.store).id,
                 self._on_members_changed,
             )
-            machine.store[CLUSTER].watches.on_key("", self.wan.wake_flood_join_loop)
+            machine.store[CLUSTER].watches.watch_key("", self.wan.wake_flood_join_loop)
             self._router.wan = self.wan
         self._spawn_task(self._membership.bootstrap_cluster())
         self._spawn_task(
@@ -357,7 +359,7 @@ class Agent:
         return self._pool.gossip.members()
 
     def local_member(self) -> Member:
-        member = self._pool.gossip.member(self.config.node_name)
+        member = self._pool.gossip.get_member(self.config.node_name)
         assert member is not None
         return member
 
@@ -394,10 +396,10 @@ class Agent:
         await asyncio.wait([broadcast, self._leave], return_when=asyncio.FIRST_COMPLETED)
         broadcast.cancel()
 
-    def new_id(self) -> str:
+    def generate_uuid(self) -> str:
         return str(UUID(int=self._ports.random.getrandbits(128), version=4))
 
-    def wall_time(self) -> str:
+    def format_wall_time(self) -> str:
         """Return the wall-clock time in ISO 8601, for display."""
         return datetime.fromtimestamp(self._ports.clock.wall_ns() / 1e9, UTC).isoformat()
 
@@ -490,7 +492,7 @@ class Agent:
     # --- Metrics
 
     @property
-    def samples(self) -> Samples:
+    def samples(self) -> MetricAggregates:
         """The timing samples collected since the agent started."""
         if self._driver is not None:
             self._router.samples["raft.commitTime", ()] = self._driver.counts.commit_ms

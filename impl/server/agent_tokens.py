@@ -11,7 +11,7 @@ import logging
 import msgspec
 
 from splitbrain.impl.acl.config import AclConfig
-from splitbrain.impl.formats.versions import add_version
+from splitbrain.impl.formats.versions import to_versioned_dict
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.state.errors import StateError
 
@@ -102,7 +102,9 @@ class AgentTokens:
         async with self._update_lock:  # concurrent updates must not overwrite each other
             overriding = msgspec.structs.replace(self._api_tokens, **{NAMES[name]: token})
             if self._config.enable_token_persistence:
-                await self._disk.replace(FILE, msgspec.json.encode(add_version(overriding, FORMAT_VERSION)))
+                await self._disk.replace(
+                    FILE, msgspec.json.encode(to_versioned_dict(overriding, FORMAT_VERSION))
+                )
             self._api_tokens = overriding
         self.default = self._get_effective_token("default")
         log.info("updated the agent's token: %s", NAMES[name])

@@ -22,7 +22,7 @@ from typing import Protocol, TypeVar, cast
 import msgspec
 
 from splitbrain.impl.features.server_tags import ServerInfo
-from splitbrain.impl.formats.versions import add_version
+from splitbrain.impl.formats.versions import to_versioned_dict
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.requests import RequestFailed, ServerContext, ServerRequest
@@ -210,7 +210,7 @@ class Bootstrapper:
             self._driver.bootstrap(configuration)
 
     async def _save_paxos_state(self, ledger: PaxosState) -> None:
-        await self._disk.replace(FILE, msgspec.msgpack.encode(add_version(ledger, FORMAT_VERSION)))
+        await self._disk.replace(FILE, msgspec.msgpack.encode(to_versioned_dict(ledger, FORMAT_VERSION)))
         self._ledger = ledger
 
     # --- Proposing

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.impl.formats.versions import describe_newer_version, read_version
+from splitbrain.impl.formats.versions import format_newer_version_error, read_version
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.server import agent_tokens, bootstrap, keyring, local, recovery
 from splitbrain.impl.state import StateError
@@ -38,4 +38,4 @@ def refuse_files_from_newer_release(disk: Disk) -> None:
         except FileNotFoundError:
             continue
         if found > known:
-            raise StateError(f"{name} in the data directory: {describe_newer_version(found, known)}")
+            raise StateError(f"{name} in the data directory: {format_newer_version_error(found, known)}")

@@ -7,8 +7,9 @@ Rules
 2. Effects that depend on the disk wait for the writer. The writer is one task that appends, in order,
    everything queued while it was busy, and then syncs once (group commit).
 3. A proposal completes when it is applied here, or with an unknown outcome when leadership is lost. Entries
-   are applied in order, and usually at once. A background task applies a `LongCommand`, a large batch (after
-   a restart), and the entries behind a snapshot from the leader, so that heartbeats continue meanwhile.
+   are applied in order, and usually at once. A background task applies an `IncrementalCommand`, a large batch
+   (after a restart), and the entries behind a snapshot from the leader, so that heartbeats continue
+   meanwhile.
 4. Any disk failure, violated invariant or unexpected error stops the driver: `failed` gets the exception, and
    nothing more is acknowledged.
 
@@ -48,7 +49,7 @@ from splitbrain.impl.raft import (
 from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage, StorageError
-from splitbrain.impl.telemetry.samples import Sample
+from splitbrain.impl.telemetry.samples import MetricAggregate
 
 TRANSFER_POLL_NS = 50_000_000
 
@@ -117,12 +118,12 @@ class _Counters:
     messages_sent: int = 0
     messages_received: int = 0
     snapshots: int = 0
-    commit_ms: Sample = field(default_factory=Sample)
+    commit_ms: MetricAggregate = field(default_factory=MetricAggregate)
     """The time from proposing an entry to applying it on this server."""
 
 
 @dataclass(slots=True)
-class Observers:
+class DriverCallbacks:
     """Callbacks for the driver's events. They run on the event loop, after the core's effects are handled."""
 
     leadership: list[Callable[[], None]] = field(default_factory=list)
@@ -147,7 +148,7 @@ class Driver:
         self.core = core
         self.machine = machine
         self.counts = _Counters()
-        self.observers = Observers()
+        self.observers = DriverCallbacks()
         self.session_renewals: dict[str, int] = {}
         """When each session with a TTL was last renewed, by id. Only the leader tracks this; it is not
         replicated."""
@@ -389,7 +390,11 @@ class Driver:
             self._catching_up = self._loop.create_task(self._apply_deferred_entries())
 
     def _prepare_entry_in_steps(self, entry: Entry) -> Iterator[None] | None:
-        return self.machine.prepare(entry.index, entry.data) if entry.kind == EntryKind.COMMAND else None
+        return (
+            self.machine.prepare_long_command(entry.index, entry.data)
+            if entry.kind == EntryKind.COMMAND
+            else None
+        )
 
     async def _restore_snapshot(self, snapshot: Snapshot) -> None:
         """Restore the leader's snapshot, then apply the entries after it. Yields to the event loop
@@ -436,7 +441,7 @@ class Driver:
             result = self.machine.apply(entry.index, entry.data)
             self._applied_bytes += len(entry.data)
         else:
-            self.machine.advance(entry.index)
+            self.machine.advance_last_applied(entry.index)
         proposed = self._proposed.pop(entry.index, None)
         if proposed is None:
             return
@@ -493,7 +498,7 @@ class Driver:
                 future.set_exception(LeadershipLost())
         self._proposed.clear()
         # Wake the blocking queries, so that they move to the new leader.
-        self.machine.store.wake_all()
+        self.machine.store.wake_all_watches()
 
     def _fail_read_barrier(self, number: int) -> None:
         future = self._reads.get(number)
@@ -554,7 +559,7 @@ class Driver:
         snapshot = batch[0].effects.snapshot
         if snapshot is not None:
             self._storage.append(batch[0].effects.hard_state, ())
-            await self._storage.install(snapshot)
+            await self._storage.install_snapshot(snapshot)
             self._storage.append(None, batch[0].effects.entries)
         else:
             for write in batch:
@@ -576,7 +581,7 @@ class Driver:
         """
         while True:
             await self._clock.sleep(interval_ns)
-            entries = self.machine.last_applied - self.core.snapshot_index()
+            entries = self.machine.last_applied - self.core.get_snapshot_index()
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
                 if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
                     await self._clock.sleep(
@@ -590,11 +595,11 @@ class Driver:
         """Write a snapshot of the current state and compact the log. The driver keeps running meanwhile."""
         index = self.machine.last_applied
         # The core may hold a snapshot from the leader that the state machine has not restored yet.
-        if index <= self.core.snapshot_index():
+        if index <= self.core.get_snapshot_index():
             return
         term = self.core.term_at(index)
         configuration = self.core.configuration_at(index)
-        view = self.machine.view()
+        view = self.machine.capture_view()
         self._applied_bytes = 0
         # Applied entries may not be on this disk yet, and the snapshot must not get ahead of the log.
         passed: asyncio.Future[None] = self._loop.create_future()
@@ -606,7 +611,7 @@ class Driver:
             await asyncio.sleep(0)  # yield to the event loop
         snapshot = Snapshot(index, term, configuration, b"".join(pieces))
         try:
-            await self._storage.install(snapshot)
+            await self._storage.install_snapshot(snapshot)
             self.core.compact(snapshot)
         except (StorageError, InvariantViolation) as error:
             self.stop_with_error(error)

@@ -30,11 +30,17 @@ from splitbrain.impl.acl.policy import Access, Rule, parse
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
 from splitbrain.impl.features.acl import permissions, visibility
-from splitbrain.impl.features.acl.changes import Link, PutFirstToken, PutPolicy, PutToken, RemoveTokens
+from splitbrain.impl.features.acl.changes import (
+    PolicyOrRoleLink,
+    PutBootstrapToken,
+    PutPolicy,
+    PutToken,
+    RemoveTokens,
+)
 from splitbrain.impl.features.acl.leader_requests import ORDERS, SetToken
 from splitbrain.impl.features.acl.queries import (
     QUERIES,
-    Identity,
+    ResolvedToken,
     ResolveToken,
     is_bootstrapped,
     resolve_identity,
@@ -50,8 +56,8 @@ from splitbrain.impl.features.acl.rows import (
     find_token_by_secret,
 )
 from splitbrain.impl.features.acl.visibility import AclContext
-from splitbrain.impl.features.feature import Leader
-from splitbrain.impl.features.query.execution import ExecuteLocal
+from splitbrain.impl.features.feature import LeaderContext
+from splitbrain.impl.features.query.execution import ExecuteLocalQuery
 from splitbrain.impl.features.query.rows import resolve
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import FailureCode, Options, Reply, Request, RequestFailed
@@ -79,7 +85,7 @@ Result = TypeVar("Result")
 
 
 class _CachedIdentity(NamedTuple):
-    identity: Identity
+    identity: ResolvedToken
     since_ns: int
 
 
@@ -117,7 +123,7 @@ class AclGuard:
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
 
-    async def create_builtins_and_reap_tokens(self, leader: Leader) -> None:
+    async def create_builtins_and_reap_tokens(self, leader: LeaderContext) -> None:
         """Create the built-in policy and tokens, then keep reaping expired tokens. This is a leader duty."""
         if self._store is None:  # only the primary datacenter stores tokens
             return
@@ -135,8 +141,8 @@ class AclGuard:
             accessor = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             token = Token(accessor, first, "Initial Management Token", created_ns=now_ns)
             # If the ACL system is already bootstrapped, add this as another management token.
-            if isinstance(await leader.apply(PutFirstToken(token)), str):
-                await leader.apply(PutToken(token, (Link(MANAGEMENT_ID),), is_new=True))
+            if isinstance(await leader.apply(PutBootstrapToken(token)), str):
+                await leader.apply(PutToken(token, (PolicyOrRoleLink(MANAGEMENT_ID),), is_new=True))
         if find_token_by_secret(self._store, ANONYMOUS_SECRET) is None:
             anonymous = Token(ANONYMOUS_ID, ANONYMOUS_SECRET, "Anonymous Token", created_ns=now_ns)
             await leader.apply(PutToken(anonymous, is_new=True))
@@ -179,7 +185,7 @@ class AclGuard:
             raise RequestFailed(missing + NOT_FOUND, FailureCode.DENIED)
         return self._get_authorizer(identity)
 
-    def _get_authorizer(self, identity: Identity | None) -> Authorizer:
+    def _get_authorizer(self, identity: ResolvedToken | None) -> Authorizer:
         """Return the permissions of a resolved token.
 
         `identity` is None if no server could resolve the token. The `down_policy` setting then decides the
@@ -190,7 +196,7 @@ class AclGuard:
             return Authorizer((), allows, "primary-dc-down")
         return _compile_authorizer(identity.rules, self._acl.default_allows, identity.accessor)
 
-    async def _resolve_token_from_cache_or_server(self, secret: str) -> Identity | None:
+    async def _resolve_token_from_cache_or_server(self, secret: str) -> ResolvedToken | None:
         """Resolve a token from the cache or from a server. Returns None if the down policy must decide.
 
         Raises RequestFailed if the token does not exist or has expired.
@@ -205,7 +211,7 @@ class AclGuard:
             return self._require_unexpired(known.identity)
         return await self._fetch_identity(secret, known)
 
-    async def _fetch_identity(self, secret: str, known: _CachedIdentity | None) -> Identity | None:
+    async def _fetch_identity(self, secret: str, known: _CachedIdentity | None) -> ResolvedToken | None:
         where = Options(self._config.primary_datacenter, "stale")
         try:
             identity = (await self._request(ResolveToken(secret, self._config.datacenter), where)).result
@@ -223,7 +229,7 @@ class AclGuard:
             del self._cache[next(iter(self._cache))]
         return self._require_unexpired(identity)
 
-    def _require_unexpired(self, identity: Identity) -> Identity:
+    def _require_unexpired(self, identity: ResolvedToken) -> ResolvedToken:
         if 0 < identity.expires_ns < self._ports.clock.wall_ns():
             raise RequestFailed(NOT_FOUND, FailureCode.DENIED)
         return identity
@@ -283,7 +289,7 @@ class AclGuard:
             return Reply(await propose(command))
         denied = tuple(permissions.find_denied_operations(command.operations, context))
         if denied:
-            return Reply(txn.Outcome(failures=denied))
+            return Reply(txn.TransactionResult(failures=denied))
         result, filtered = visibility.filter_transaction_outcome(await propose(command), context)  # type: ignore[arg-type]
         return Reply(result, filtered=filtered)
 
@@ -310,10 +316,10 @@ class FilteredQuery:
         RequestFailed."""
         context = self._context()
         _authorize(self._query, context)
-        if isinstance(self._query, txn.Read):
+        if isinstance(self._query, txn.ReadOnlyTransaction):
             denied = tuple(permissions.find_denied_operations(self._query.operations, context))
             if denied:
-                return 0, txn.Outcome(failures=denied)
+                return 0, txn.TransactionResult(failures=denied)
         try:
             index, result, self.filtered = visibility.evaluate_and_filter_query(self._query, context)
         except PermissionDenied as error:
@@ -332,7 +338,7 @@ def _authorize(request: Request[Any], context: AclContext) -> None:
 
 def _find_prepared_query_token(query: Query[Any], store: Store) -> str:
     """Return the token stored with a prepared query, which overrides the caller's, or "" if there is none."""
-    if not isinstance(query, ExecuteLocal):
+    if not isinstance(query, ExecuteLocalQuery):
         return ""
     try:
         found = resolve(store, query.asked.name)

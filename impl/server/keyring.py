@@ -34,7 +34,7 @@ _NO_KEYRING = "No keyring to modify (encryption not enabled)"
 _NO_KEYS = "Keyring is empty (encryption not enabled)"
 
 
-class PoolKeys:
+class GossipKeyring:
     """The keyring of the "lan" or "wan" pool, which encrypts and decrypts that pool's traffic."""
 
     def __init__(self, config: AgentConfig, ports: Ports, pool: str) -> None:

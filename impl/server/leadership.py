@@ -29,7 +29,7 @@ Result = TypeVar("Result")
 log = logging.getLogger("agent.leader")
 
 
-class Leadership:
+class LeaderTaskSupervisor:
     """The supervisor that runs the leader's background tasks (duties) while this server is the leader."""
 
     def __init__(

@@ -26,7 +26,7 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, Service
 from splitbrain.impl.formats.durations import format_duration
-from splitbrain.impl.formats.versions import add_version
+from splitbrain.impl.formats.versions import to_versioned_dict
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.records import CheckSpec, make_definition_key
@@ -106,7 +106,7 @@ class LocalState:
 
     # --- Registration
 
-    async def register(
+    async def register_service(
         self, service: Service, probes: Iterable[CheckSpec], token: str = "", *, alone: bool = False
     ) -> None:
         """Register a service and its checks, `probes`. With `alone`, also remove the service's other checks.
@@ -132,7 +132,7 @@ class LocalState:
             self._copy_service_name_and_tags_to_checks(service)
         self._mark_changed()
 
-    async def deregister(self, id_: str) -> bool:
+    async def deregister_service(self, id_: str) -> bool:
         """Remove a service and its checks, and return whether it existed. Raises OSError."""
         async with self._writing:
             if id_ not in self.services:
@@ -235,7 +235,7 @@ class LocalState:
         merged = {**self._registration_tokens, **(registrars or {})}
         tokens = {name: token for name, token in merged.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
-        await self._ports.disk.replace(FILE, msgspec.msgpack.encode(add_version(kept, FORMAT_VERSION)))
+        await self._ports.disk.replace(FILE, msgspec.msgpack.encode(to_versioned_dict(kept, FORMAT_VERSION)))
         self._registration_tokens = tokens
 
     def _mark_changed(self) -> None:
@@ -349,7 +349,7 @@ class LocalState:
                     log.warning(
                         "service %s has been critical for too long, and is deregistered", probe.service_id
                     )
-                    await self.deregister(probe.service_id)
+                    await self.deregister_service(probe.service_id)
 
     # --- Syncing to the catalog
 

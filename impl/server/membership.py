@@ -16,8 +16,8 @@ from typing import Literal
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.cluster import AssignClusterId, Autopilot, ConfigureAutopilot, get_cluster
-from splitbrain.impl.features.feature import Leader
+from splitbrain.impl.features.cluster import AssignClusterId, AutopilotConfig, ConfigureAutopilot, get_cluster
+from splitbrain.impl.features.feature import LeaderContext
 from splitbrain.impl.features.server_tags import ServerInfo, parse_server_tags
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
@@ -27,7 +27,7 @@ from splitbrain.impl.raft import (
     ProposalRefused,
     Role,
 )
-from splitbrain.impl.requests import Identity, RequestFailed, ServerContext, ServerRequest
+from splitbrain.impl.requests import RequestFailed, ServerContext, ServerIdentity, ServerRequest
 from splitbrain.impl.server.bootstrap import TURN_NS, Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import (
@@ -59,13 +59,13 @@ RefusalReason = Literal["unreachable", "mistaken", "foreign"]
 log = logging.getLogger("agent.server")
 
 
-class Identify(ServerRequest[Identity], frozen=True, tag="Membership.Identify"):
+class IdentifyServer(ServerRequest[ServerIdentity], frozen=True, tag="Membership.Identify"):
     """A request for a server's identity, which the leader sends before it adds the server."""
 
     cluster: str
     """The leader's cluster id, so that a server of another cluster logs the conflict; "" to log nothing."""
 
-    async def execute(self, server: ServerContext) -> Identity:
+    async def execute(self, server: ServerContext) -> ServerIdentity:
         identity = server.identity()
         if self.cluster and identity.cluster not in ("", self.cluster):
             log.error(
@@ -76,7 +76,7 @@ class Identify(ServerRequest[Identity], frozen=True, tag="Membership.Identify"):
         return identity
 
 
-class Membership:
+class RaftMembershipManager:
     """One server's manager of Raft membership. Call `on_members_changed` after each change in the gossip
     pool."""
 
@@ -166,7 +166,7 @@ class Membership:
 
     # --- Reconciling, on the leader
 
-    async def reconcile_raft_with_gossip(self, leader: Leader) -> None:
+    async def reconcile_raft_with_gossip(self, leader: LeaderContext) -> None:
         """Keep the Raft configuration in line with the gossip pool, one change at a time. This is a leader
         duty."""
         core = self._driver.core
@@ -175,9 +175,11 @@ class Membership:
         )
         forced = core.is_configuration_from_recovery
         if not get_cluster(leader.store).id:
-            autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
+            autopilot = AutopilotConfig(
+                *(getattr(self._config, name) for name in AutopilotConfig.__struct_fields__)
+            )
             # `AssignClusterId` sets the stabilization time.
-            if autopilot != Autopilot(server_stabilization_ns=autopilot.server_stabilization_ns):
+            if autopilot != AutopilotConfig(server_stabilization_ns=autopilot.server_stabilization_ns):
                 await leader.apply(ConfigureAutopilot(autopilot, modify_index=0))
         if forced or not get_cluster(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
@@ -204,7 +206,7 @@ class Membership:
                 pause_ns = RECONCILE_INTERVAL_NS
             await self._wait_for_membership_change(pause_ns)
 
-    async def _choose_configuration_change(self, leader: Leader) -> ConfigurationChange | None:
+    async def _choose_configuration_change(self, leader: LeaderContext) -> ConfigurationChange | None:
         row = get_cluster(leader.store)
         configuration = self._driver.core.configuration
         alive = self._list_servers_with_status("alive")
@@ -229,7 +231,7 @@ class Membership:
             None,
         )
 
-    def _build_cluster_view(self, alive: Sequence[ServerInfo], autopilot: Autopilot) -> ClusterView:
+    def _build_cluster_view(self, alive: Sequence[ServerInfo], autopilot: AutopilotConfig) -> ClusterView:
         core, now_ns = self._driver.core, self._ports.clock.monotonic_ns()
         here = frozenset(server.id for server in alive)  # perhaps under another name
         heard = {id_ for id_, one in core.progress.items() if now_ns - one.contact_ns <= SILENT_NS}
@@ -254,7 +256,7 @@ class Membership:
         try:
             async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
                 identity = await self._router.call_server(
-                    server.address, Identify("" if is_reported else own_cluster)
+                    server.address, IdentifyServer("" if is_reported else own_cluster)
                 )
         except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
@@ -342,7 +344,7 @@ class Membership:
         """Return the ids in a server's Raft configuration, or an empty sequence if it does not respond."""
         try:
             async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
-                return (await self._router.call_server(server.address, Identify(""))).peers
+                return (await self._router.call_server(server.address, IdentifyServer(""))).peers
         except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             log.debug("asking %s for its peers: %s", server.name, error)
             return ()
@@ -352,4 +354,4 @@ def _get_server_id(server: ServerInfo) -> str:
     return server.id
 
 
-REQUESTS = (Identify,)
+REQUESTS = (IdentifyServer,)

@@ -31,7 +31,7 @@ from splitbrain.impl.gossip import (
 from splitbrain.impl.gossip.encryption import OVERHEAD_BYTES
 from splitbrain.impl.gossip.wire import ErrorReply, encode
 from splitbrain.impl.ports import Listener, Ports, Timer
-from splitbrain.impl.server.keyring import PoolKeys
+from splitbrain.impl.server.keyring import GossipKeyring
 
 EXCHANGES_MAX = 128
 """How many incoming streams are served at a time (memberlist: maxPushStateRequests)."""
@@ -51,7 +51,7 @@ class Pool:
         changed: Callable[[], None],
         on_user_event: Callable[[UserEvent], None],
         name: str,
-        pool_keys: PoolKeys,
+        pool_keys: GossipKeyring,
     ) -> None:
         self.name = name
         """The kind of pool: "lan" or "wan"."""
@@ -152,7 +152,7 @@ class Pool:
     @property
     def tags(self) -> Mapping[str, str]:
         """This member's tags."""
-        member = self.gossip.member(self.gossip.name)
+        member = self.gossip.get_member(self.gossip.name)
         assert member is not None
         return member.tags
 
@@ -228,7 +228,7 @@ class Pool:
 
     async def _answer_keyring_query(self, query: Query) -> None:
         report = await self.keys.handle_keyring_query(query.name, query.payload)
-        self.gossip.respond_to_query(query, keys.encode_report(report), self.now_ns())
+        self.gossip.respond_to_query(query, keys.encode_keyring_response(report), self.now_ns())
         self.process_effects()
 
     def _on_join_finished(self, effect: JoinFinished) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.requests import Options, Reply, Request, wait_ns
+from splitbrain.impl.requests import Options, Reply, Request, get_blocking_wait_ns
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.state import Query, Store
 
@@ -30,11 +30,11 @@ class ExecutableQuery(Protocol[Result_co]):
     def execute(self, store: Store) -> tuple[int, Result_co]: ...
 
 
-def wait_ns_max(request: Request[Any], options: Options) -> int:
+def compute_max_blocking_ns(request: Request[Any], options: Options) -> int:
     """Return the longest that a request may block, including jitter; 0 unless it is a blocking query."""
     if options.min_index == 0 or not isinstance(request, Query):
         return 0
-    longest_ns = wait_ns(options)
+    longest_ns = get_blocking_wait_ns(options)
     return longest_ns + longest_ns // JITTER_FRACTION
 
 
@@ -42,7 +42,7 @@ def deduct_time_waited(options: Options, waited_ns: int) -> Options:
     """Return the options for a retry: a blocking query waits only for its remaining time."""
     if options.min_index == 0:
         return options
-    return msgspec.structs.replace(options, wait_ns=max(1, wait_ns(options) - waited_ns))
+    return msgspec.structs.replace(options, wait_ns=max(1, get_blocking_wait_ns(options) - waited_ns))
 
 
 class QueryExecutor:
@@ -66,7 +66,7 @@ class QueryExecutor:
         self, query: ExecutableQuery[Result], options: Options
     ) -> Reply[Result]:
         store = self._driver.machine.store
-        longest_ns = wait_ns(options)
+        longest_ns = get_blocking_wait_ns(options)
         longest_ns += self._ports.random.randrange(longest_ns // JITTER_FRACTION + 1)
         changed = asyncio.Event()
         # Read the clock once: if the deadline were later than the timer, nothing would wake the query.

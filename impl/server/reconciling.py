@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from splitbrain.impl.features.cluster import Autopilot
+from splitbrain.impl.features.cluster import AutopilotConfig
 from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, RemoveServer
 from splitbrain.impl.raft.membership import apply_change
 
@@ -100,7 +100,7 @@ class NonVoterStabilityTracker:
         self._healthy_since_ns: dict[str, int] = {}
 
     def record_health_and_find_promotable(
-        self, newcomers: Iterable[NonVoterHealth], autopilot: Autopilot, now_ns: int
+        self, newcomers: Iterable[NonVoterHealth], autopilot: AutopilotConfig, now_ns: int
     ) -> frozenset[str]:
         """Record the non-voters' health, and return the ids of those that are ready for promotion."""
         needed_ns = autopilot.server_stabilization_ns

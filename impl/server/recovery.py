@@ -19,7 +19,7 @@ import logging
 import msgspec
 
 from splitbrain.impl.config import is_ip, parse_address
-from splitbrain.impl.formats.versions import add_version
+from splitbrain.impl.formats.versions import to_versioned_dict
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Configuration, EntryKind, RestoredState, Server
 from splitbrain.impl.raft.membership import Recovery, compute_first_term_of_era
@@ -68,7 +68,7 @@ def _find_last_configuration_term(restored: RestoredState) -> int:
     return max(terms, default=0 if restored.snapshot is None else restored.snapshot.term)
 
 
-async def recover(disk: Disk, restored: RestoredState) -> Recovery | None:
+async def apply_peers_file_recovery(disk: Disk, restored: RestoredState) -> Recovery | None:
     """Apply an operator's manual recovery, and return the Raft configuration that it forces, or None if there
     was none.
 
@@ -85,7 +85,7 @@ async def recover(disk: Disk, restored: RestoredState) -> Recovery | None:
                 and _find_last_configuration_term(restored) <= before.term
             ):
                 recovery = before  # the same file was given twice, with no configuration change in between
-        kept = msgspec.msgpack.encode(add_version(recovery, FORMAT_VERSION))
+        kept = msgspec.msgpack.encode(to_versioned_dict(recovery, FORMAT_VERSION))
         await disk.replace(SAVED_FILE, kept)
         disk.remove(FILE)
         # Write again to sync the directory: `peers.json` must not reappear after a power cut.

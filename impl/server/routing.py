@@ -46,11 +46,11 @@ from splitbrain.impl.raft import NotLeader, ProposalRefused, Raft
 from splitbrain.impl.requests import (
     DEFAULT,
     FailureCode,
-    Identity,
     Options,
     Reply,
     Request,
     RequestFailed,
+    ServerIdentity,
     ServerRequest,
     has_effect,
 )
@@ -58,12 +58,12 @@ from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.server.guard import AclGuard
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.queries import QueryExecutor, deduct_time_waited, wait_ns_max
+from splitbrain.impl.server.queries import QueryExecutor, compute_max_blocking_ns, deduct_time_waited
 from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, ServerUnreachable
 from splitbrain.impl.server.servers import ServerList
 from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import Command, Query, encode_command
-from splitbrain.impl.telemetry.samples import Samples
+from splitbrain.impl.telemetry.samples import MetricAggregates
 
 NO_LEADER = "No cluster leader"
 NO_SERVERS = "No known Consul servers"
@@ -116,7 +116,7 @@ class Router:
         self._ports = ports
         self._servers = servers
         self.wan: WanPool | None = None
-        self.address_of = address_of
+        self.find_server_address = address_of
         self._clients = RpcClientPool(ports)
         self._driver: Driver | None = None
         self._bootstrapper: Bootstrapper | None = None
@@ -134,7 +134,7 @@ class Router:
         self._changed = asyncio.Event()
         """An event that is set and replaced when the leader or the live servers change."""
         self.requests = 0
-        self.samples = Samples()
+        self.samples = MetricAggregates()
 
     def become_server(self, driver: Driver, bootstrapper: Bootstrapper, pool: Pool) -> None:
         """Switch to server mode, and handle requests with this Raft driver and LAN pool."""
@@ -200,7 +200,7 @@ class Router:
         clock = self._ports.clock
         hold_ns = self._config.rpc_hold_timeout_ns
         began_ns = clock.monotonic_ns()
-        deadline_ns = began_ns + hold_ns + wait_ns_max(request, options)
+        deadline_ns = began_ns + hold_ns + compute_max_blocking_ns(request, options)
         left = options
         while True:
             changed, tried_ns = self._changed, clock.monotonic_ns()
@@ -250,7 +250,7 @@ class Router:
         assert self._driver is not None
         return self._driver
 
-    def server_names(self) -> Mapping[str, str]:
+    def get_server_names(self) -> Mapping[str, str]:
         return self._servers.names
 
     def now_ns(self) -> int:
@@ -279,12 +279,12 @@ class Router:
     def datacenters(self) -> Sequence[str]:
         return list_datacenters_by_distance(self.gossip, self._config.datacenter)
 
-    def identity(self) -> Identity:
+    def identity(self) -> ServerIdentity:
         """Return this server's id, datacenter, cluster id, Raft peers and era (see `impl.raft.terms`)."""
         assert self._driver is not None
         name = get_cluster(self._driver.machine.store).id
         peers = tuple(server.id for server in self.core.configuration.servers)
-        return Identity(self._config.node_id, self._config.datacenter, name, peers, self.core.era)
+        return ServerIdentity(self._config.node_id, self._config.datacenter, name, peers, self.core.era)
 
     async def _handle_request_as_server(
         self, request: Request[Result], options: Options, forwarded: bool
@@ -330,7 +330,7 @@ class Router:
 
     async def _validate_and_propose_command(self, command: Command[Result]) -> Result:
         assert self._driver is not None
-        if problem := command.validation_error():
+        if problem := command.find_validation_error():
             raise RequestFailed(problem)
         began_ns = self.now_ns()
         result: Result = await self._driver.propose(encode_command(command))
@@ -341,7 +341,7 @@ class Router:
     async def _forward_to_leader(
         self, request: Request[Result], options: Options, leader: str | None, term: int
     ) -> Reply[Result]:
-        address = None if leader is None else self.address_of(leader)
+        address = None if leader is None else self.find_server_address(leader)
         if leader is None or address is None:
             raise _RetryableError(NO_LEADER)
         if leader in self.incompatible:
@@ -403,7 +403,7 @@ class Router:
     async def _call_preferred_server(
         self, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
-        server = servers.first()
+        server = servers.get_preferred_server()
         if server is None:
             raise RequestFailed(NO_SERVERS)
         return await self._call_server_and_record_failure(server, servers, request, options)
@@ -425,7 +425,7 @@ class Router:
         Raises _RetryableError if a retry is safe, and RequestFailed otherwise. A nonzero `term` means that
         the server is called as the leader of that Raft term.
         """
-        timeout_ns = self._config.rpc_client_timeout_ns + wait_ns_max(request, options)
+        timeout_ns = self._config.rpc_client_timeout_ns + compute_max_blocking_ns(request, options)
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)
         except ServerUnreachable as error:

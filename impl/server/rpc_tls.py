@@ -24,7 +24,7 @@ def build_certificate_name(datacenter: str, domain: str) -> str:
     return f"server.{datacenter}.{domain.rstrip('.')}"
 
 
-def is_server(session: Session, datacenter: str, domain: str) -> bool:
+def has_server_certificate(session: Session, datacenter: str, domain: str) -> bool:
     """Return whether the peer's certificate is that of a server of this datacenter."""
     name = build_certificate_name(datacenter, domain).lower()
     accepted = (name, f"*.{name.partition('.')[2]}")

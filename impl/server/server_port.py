@@ -19,7 +19,7 @@ from splitbrain.impl.server import bootstrap, membership
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.frames import DECODE_ERRORS, RAFT, RPC, FramedConnection
 from splitbrain.impl.server.rpc import RpcHandler, RpcServer
-from splitbrain.impl.server.rpc_tls import TLS, is_server
+from splitbrain.impl.server.rpc_tls import TLS, has_server_certificate
 from splitbrain.impl.state.requests import make_union_decoder
 from splitbrain.impl.tls.settings import TlsContexts
 from splitbrain.impl.tls.stream import Session, TlsTransport
@@ -108,7 +108,9 @@ class ServerPort:
         if not (self.tls().is_rpc_tls_required and self.tls().verifies_server_hostname):
             return True
         session = connection.session
-        return session is not None and is_server(session, self._config.datacenter, self._config.dns.domain)
+        return session is not None and has_server_certificate(
+            session, self._config.datacenter, self._config.dns.domain
+        )
 
     def untrack_connection(self, connection: _Connection) -> None:
         self.connections.pop(connection, None)

@@ -119,7 +119,7 @@ class ServerList:
         for server in present.values():
             self._servers.insert(self._random.randrange(len(self._servers) + 1), server)
 
-    def first(self) -> ServerInfo | None:
+    def get_preferred_server(self) -> ServerInfo | None:
         """Return the preferred server, or None if the list is empty."""
         return self._servers[0] if self._servers else None
 

@@ -39,7 +39,7 @@ def collect_stats(agent: Agent, router: Router, driver: Driver | None) -> dict[s
         groups["serf_wan"] = {"members": str(len(agent.wan.members()))}
     if driver is not None:
         core = driver.core
-        leader = None if core.leader is None else router.address_of(core.leader)
+        leader = None if core.leader is None else router.find_server_address(core.leader)
         groups["consul"] |= {
             "leader": str(core.role is Role.LEADER).lower(),
             "leader_addr": "" if leader is None else f"{leader[0]}:{leader[1]}",
@@ -51,7 +51,7 @@ def collect_stats(agent: Agent, router: Router, driver: Driver | None) -> dict[s
             "commit_index": str(core.commit_index),
             "applied_index": str(core.applied_index),
             "num_peers": str(max(0, len(core.configuration.voters) - 1)),
-            "last_snapshot_index": str(core.snapshot_index()),
+            "last_snapshot_index": str(core.get_snapshot_index()),
         }
     return groups
 

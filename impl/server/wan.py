@@ -22,7 +22,7 @@ from splitbrain.impl.features.server_tags import ServerInfo, parse_server_tags
 from splitbrain.impl.gossip import Gossip, Member
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured_addresses
-from splitbrain.impl.server.keyring import PoolKeys
+from splitbrain.impl.server.keyring import GossipKeyring
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import (
     FLAVOR,
@@ -79,7 +79,7 @@ class WanPool:
             self._on_members_changed,
             lambda event: None,  # user events are local to a datacenter
             "wan",
-            PoolKeys(config, ports, "wan"),
+            GossipKeyring(config, ports, "wan"),
         )
         self.pool.gossip.reject_members = self._find_reasons_to_reject_members
 

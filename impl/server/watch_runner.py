@@ -69,7 +69,7 @@ class WatchRunner:
                         watch, str(index), json.dumps(cursor.result, separators=(",", ":")) + "\n"
                     )
             except Exception as error:  # even a bug must not end the watch silently
-                seconds, is_bug = cursor.record_failure(), not isinstance(error, RequestFailed)
+                seconds, is_bug = cursor.record_failure_and_get_delay(), not isinstance(error, RequestFailed)
                 log.error("%s failed, retrying in %d s: %s", watch, seconds, error, exc_info=is_bug)
                 await self._ports.clock.sleep(seconds * SECOND_NS)
 

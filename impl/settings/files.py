@@ -20,7 +20,7 @@ import msgspec
 from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.formats import hcl
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.settings.keys import KEYS, SECTIONS, KeyDefinition, Kind, describe_unknown_key
+from splitbrain.impl.settings.keys import KEYS, SECTIONS, KeyDefinition, ValueType, describe_unknown_key
 
 Settings = dict[str, Any]
 
@@ -101,7 +101,7 @@ def _parse_hcl_or_json(text: str, source: str, form: str) -> dict[str, Any]:
         raise BrokenConfig(f"{source}, line {line}: {error}") from error
     if not isinstance(value, dict):
         raise BrokenConfig(f"{source}: a configuration is a JSON object")
-    if hcl.is_too_deep(value):
+    if hcl.exceeds_max_nesting(value):
         raise BrokenConfig(f"{source}: {hcl.TOO_DEEP}")
     return value
 
@@ -133,7 +133,7 @@ def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Setting
         if problem:
             wrong.append(f"{name}: {problem}")
             continue
-        if key.now and key.kind is not Kind.OBJECTS:
+        if key.now and key.kind is not ValueType.OBJECTS:
             warnings.append(f"{source}: {name} is now called {key.now}")
             old[key.now] = value
             if name == "acl_datacenter":  # this key once enabled ACLs
@@ -178,38 +178,43 @@ def _unwrap_single_element(value: Any) -> Any:
 
 def _coerce_value(key: KeyDefinition, value: Any) -> Any:
     """Coerce a value to the form that its key expects, where that is possible."""
-    if key.kind is Kind.OBJECTS:
+    if key.kind is ValueType.OBJECTS:
         return hcl.unwrap_blocks(list(value) if isinstance(value, list) else [value])
-    if key.kind in (Kind.OBJECT, Kind.NAMED):
+    if key.kind in (ValueType.OBJECT, ValueType.NAMED):
         return hcl.unwrap_blocks(_unwrap_single_element(value))
-    if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer() and abs(value) < 2**63:
+    if (
+        key.kind is ValueType.NUMBER
+        and isinstance(value, float)
+        and value.is_integer()
+        and abs(value) < 2**63
+    ):
         return int(value)  # Go accepts this too
     return value
 
 
-def _describe_type_mismatch(kind: Kind, value: Any) -> str:
+def _describe_type_mismatch(kind: ValueType, value: Any) -> str:
     """Return why a value does not have the type `kind`, or "" if it does."""
     match kind:
-        case Kind.SWITCH:
+        case ValueType.SWITCH:
             right = isinstance(value, bool)
-        case Kind.NUMBER:
+        case ValueType.NUMBER:
             right = isinstance(value, int) and not isinstance(value, bool)
-        case Kind.FRACTION:
+        case ValueType.FRACTION:
             right = isinstance(value, int | float) and not isinstance(value, bool)
-        case Kind.TEXT:
+        case ValueType.TEXT:
             right = isinstance(value, str)
-        case Kind.DURATION:
+        case ValueType.DURATION:
             try:
                 right = isinstance(value, str) and parse_duration(value) is not None
             except ValueError as error:
                 return str(error)
-        case Kind.TEXTS:
+        case ValueType.TEXTS:
             right = isinstance(value, list) and all(isinstance(one, str) for one in value)
-        case Kind.NAMED:
+        case ValueType.NAMED:
             right = isinstance(value, dict) and all(isinstance(one, str) for one in value.values())
-        case Kind.OBJECT:
+        case ValueType.OBJECT:
             right = isinstance(value, dict)
-        case Kind.OBJECTS:
+        case ValueType.OBJECTS:
             right = all(isinstance(one, dict) for one in value)
     return "" if right else f"{_format_short_repr(value)} is {kind.value}"
 

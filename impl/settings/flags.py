@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.formats.flags import MissingValue, UnknownFlag, parse_switch, pop_flags
+from splitbrain.impl.formats.flags import MissingFlagValue, UnknownFlag, parse_boolean_flag, pop_flags
 from splitbrain.impl.settings.files import Settings, merge
-from splitbrain.impl.settings.keys import KEYS, KeyDefinition, Kind
+from splitbrain.impl.settings.keys import KEYS, KeyDefinition, ValueType
 
 
 class UsageError(Exception):
@@ -24,22 +24,24 @@ _FLAGS: Mapping[str, tuple[str, KeyDefinition]] = {
 }
 """The flags that set a key of the configuration files: the name and definition of that key, by flag."""
 _OTHER_FLAGS: Mapping[str, KeyDefinition] = {
-    "dev": KeyDefinition(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
-    "config-file": KeyDefinition(Kind.TEXTS, "Read this file, or all files of this directory"),
-    "config-dir": KeyDefinition(Kind.TEXTS, "The same as -config-file"),
-    "config-format": KeyDefinition(Kind.TEXT, "json or hcl; overrides the files' extensions"),
-    "hcl": KeyDefinition(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
+    "dev": KeyDefinition(
+        ValueType.SWITCH, "Development mode: a single server on loopback that stores nothing"
+    ),
+    "config-file": KeyDefinition(ValueType.TEXTS, "Read this file, or all files of this directory"),
+    "config-dir": KeyDefinition(ValueType.TEXTS, "The same as -config-file"),
+    "config-format": KeyDefinition(ValueType.TEXT, "json or hcl; overrides the files' extensions"),
+    "hcl": KeyDefinition(ValueType.TEXTS, "A fragment of HCL that overrides the configuration files"),
 }
 _ALL_FLAGS: Mapping[str, KeyDefinition] = {**_OTHER_FLAGS, **{flag: key for flag, (_, key) in _FLAGS.items()}}
-_SWITCHES = frozenset(flag for flag, key in _ALL_FLAGS.items() if key.kind is Kind.SWITCH)
-_PLACEHOLDERS = {Kind.NUMBER: "number", Kind.DURATION: "duration", Kind.NAMED: "name:value"}
+_SWITCHES = frozenset(flag for flag, key in _ALL_FLAGS.items() if key.kind is ValueType.SWITCH)
+_PLACEHOLDERS = {ValueType.NUMBER: "number", ValueType.DURATION: "duration", ValueType.NAMED: "name:value"}
 
 
-def usage() -> str:
+def format_usage() -> str:
     """Return the text that `proconsul agent -help` prints."""
     lines = ["Usage: proconsul agent [flags]", "", "Run an agent until it is stopped.", ""]
     for flag, key in sorted(_ALL_FLAGS.items()):
-        value = "" if key.kind is Kind.SWITCH else f"=<{_PLACEHOLDERS.get(key.kind, 'value')}>"
+        value = "" if key.kind is ValueType.SWITCH else f"=<{_PLACEHOLDERS.get(key.kind, 'value')}>"
         about = f"Without effect: {key.about}" if key.without else key.about
         lines.append(f"  -{flag}{value}")
         lines += textwrap.wrap(f"{about}.", 92, initial_indent="      ", subsequent_indent="      ")
@@ -94,7 +96,7 @@ def _split_flags(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
         yield from pop_flags(rest, names=_ALL_FLAGS, switches=_SWITCHES)
     except UnknownFlag as error:
         raise _make_unknown_flag_error(error.argument) from None
-    except MissingValue as error:
+    except MissingFlagValue as error:
         raise UsageError(f"flag -{error.name} needs a value") from None
     if rest:
         raise _make_unknown_flag_error(rest[0])
@@ -104,20 +106,20 @@ def _make_unknown_flag_error(argument: str) -> UsageError:
     return UsageError(f"unknown flag {argument!r}: `proconsul agent -help` lists all flags")
 
 
-def _parse_value(kind: Kind, text: str) -> Any:
+def _parse_value(kind: ValueType, text: str) -> Any:
     """Convert a flag's text to the value that a configuration file would have. Raises ValueError."""
     match kind:
-        case Kind.SWITCH:
-            return parse_switch(text)
-        case Kind.NUMBER:
+        case ValueType.SWITCH:
+            return parse_boolean_flag(text)
+        case ValueType.NUMBER:
             if not re.fullmatch(r"-?\d{1,18}", text):
                 raise ValueError(f"{text[:60]!r} is not a whole number of up to 18 digits")
             return int(text)
-        case Kind.DURATION:
+        case ValueType.DURATION:
             parse_duration(text)
-        case Kind.TEXTS:
+        case ValueType.TEXTS:
             return [text]
-        case Kind.NAMED:
+        case ValueType.NAMED:
             name, colon, value = text.partition(":")
             if not name or not colon:
                 raise ValueError(f"{text!r} is not KEY:VALUE")

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 
-class Kind(enum.Enum):
+class ValueType(enum.Enum):
     """The type that a configuration key's value must have.
 
     Each member's string is the error message for a value of the wrong type.
@@ -37,7 +37,7 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class KeyDefinition:
-    kind: Kind
+    kind: ValueType
     about: str = ""
     flag: str = ""
     without: str = ""
@@ -50,36 +50,36 @@ class KeyDefinition:
 
 
 def _define_bool_key(about: str, flag: str = "") -> KeyDefinition:
-    return KeyDefinition(Kind.SWITCH, about, flag)
+    return KeyDefinition(ValueType.SWITCH, about, flag)
 
 
 def _define_number_key(about: str, flag: str = "") -> KeyDefinition:
-    return KeyDefinition(Kind.NUMBER, about, flag)
+    return KeyDefinition(ValueType.NUMBER, about, flag)
 
 
 def _define_text_key(about: str, flag: str = "") -> KeyDefinition:
-    return KeyDefinition(Kind.TEXT, about, flag)
+    return KeyDefinition(ValueType.TEXT, about, flag)
 
 
 def _define_duration_key(about: str, flag: str = "") -> KeyDefinition:
-    return KeyDefinition(Kind.DURATION, about, flag)
+    return KeyDefinition(ValueType.DURATION, about, flag)
 
 
 def _define_text_list_key(about: str, flag: str = "") -> KeyDefinition:
-    return KeyDefinition(Kind.TEXTS, about, flag)
+    return KeyDefinition(ValueType.TEXTS, about, flag)
 
 
-def _define_ignored_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+def _define_ignored_key(why: str, kind: ValueType, *fulfilled: Any, flag: str = "") -> KeyDefinition:
     """Define a Consul key that this agent does not support and can safely ignore with a warning."""
     return KeyDefinition(kind, why, flag, without=why, fulfilled=fulfilled)
 
 
-def _define_key_unsafe_to_ignore(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+def _define_key_unsafe_to_ignore(why: str, kind: ValueType, *fulfilled: Any, flag: str = "") -> KeyDefinition:
     """Define a Consul key that this agent does not support and that would be unsafe to ignore."""
     return KeyDefinition(kind, why, flag, without=why, protects=True, fulfilled=fulfilled)
 
 
-def _define_renamed_key(key: str, kind: Kind, *, secret: bool = False) -> KeyDefinition:
+def _define_renamed_key(key: str, kind: ValueType, *, secret: bool = False) -> KeyDefinition:
     return KeyDefinition(kind, f"now {key}", now=key, secret=secret)
 
 
@@ -87,8 +87,14 @@ def _define_token_key(about: str) -> KeyDefinition:
     return replace(_define_text_key(about), secret=True)
 
 
-SWITCH, NUMBER, FRACTION, TEXT, DURATION = Kind.SWITCH, Kind.NUMBER, Kind.FRACTION, Kind.TEXT, Kind.DURATION
-TEXTS, NAMED, OBJECT, OBJECTS = Kind.TEXTS, Kind.NAMED, Kind.OBJECT, Kind.OBJECTS
+SWITCH, NUMBER, FRACTION, TEXT, DURATION = (
+    ValueType.SWITCH,
+    ValueType.NUMBER,
+    ValueType.FRACTION,
+    ValueType.TEXT,
+    ValueType.DURATION,
+)
+TEXTS, NAMED, OBJECT, OBJECTS = ValueType.TEXTS, ValueType.NAMED, ValueType.OBJECT, ValueType.OBJECTS
 
 NO_MESH = "there is no service mesh"
 NO_GRPC = "there is no gRPC"

@@ -18,7 +18,7 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any, cast
 
-from splitbrain.impl.acl.config import AclConfig, DownPolicy, Secrets
+from splitbrain.impl.acl.config import AclConfig, AgentTokenSecrets, DownPolicy
 from splitbrain.impl.config import (
     LOG_LEVELS,
     NODE_ID_FILE,
@@ -42,8 +42,8 @@ from splitbrain.impl.settings.flags import (
     parse_flags,
 )
 from splitbrain.impl.settings.keys import KEYS
-from splitbrain.impl.tls.settings import BrokenTls, TlsConfig
-from splitbrain.impl.tls.settings import read as read_tls
+from splitbrain.impl.tls.settings import InvalidTlsConfig, TlsConfig
+from splitbrain.impl.tls.settings import read_tls_config as read_tls
 from splitbrain.impl.watches.config import Watch, parse_watch
 
 MILLISECOND_NS = 1_000_000
@@ -330,10 +330,10 @@ def _build_config(
     )
     defined = read.get_objects("services"), read.get_objects("checks")
     if any(defined):
-        from splitbrain.impl.features.services import add_definitions
+        from splitbrain.impl.features.services import add_service_and_check_definitions
 
         try:
-            config = add_definitions(config, *defined)
+            config = add_service_and_check_definitions(config, *defined)
         except ValueError as error:
             raise BrokenConfig(str(error)) from None
     return config, read.keys_read
@@ -371,7 +371,9 @@ def _read_acl_config(read: _SettingsReader) -> AclConfig:
         token_ttl_ns=read.get_duration("acl.token_ttl", AclConfig.token_ttl_ns),
         enable_key_list_policy=read.get_bool("acl.enable_key_list_policy"),
         enable_token_persistence=read.get_bool("acl.enable_token_persistence"),
-        tokens=Secrets(**{one.name: read.get_text(f"acl.tokens.{one.name}") for one in fields(Secrets)}),
+        tokens=AgentTokenSecrets(
+            **{one.name: read.get_text(f"acl.tokens.{one.name}") for one in fields(AgentTokenSecrets)}
+        ),
     )
 
 
@@ -420,7 +422,7 @@ def _read_gossip_key(read: _SettingsReader) -> str:
 def _read_tls_config(read: _SettingsReader) -> TlsConfig:
     try:
         return read_tls(read.get)
-    except BrokenTls as error:
+    except InvalidTlsConfig as error:
         raise BrokenConfig(str(error)) from None
 
 

@@ -22,11 +22,11 @@ from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.leadership import Leadership
+from splitbrain.impl.server.leadership import LeaderTaskSupervisor
 from splitbrain.impl.state import Command, StateMachine, encode_command
 
 
-class Ledger(Protocol):
+class RequestEffectLog(Protocol):
     """The simulator's record of requests and their effects (`harness.worlds.sim.ledger`)."""
 
     def record_request(self, change: Hashable) -> None: ...
@@ -37,11 +37,11 @@ class Ledger(Protocol):
 
 
 class RequestAndEffectReporter:
-    """An observer that reports to a `Ledger` each request made to a simulated cluster's agents, and each
-    change that takes effect. It wraps the agents without adding an `await`, so it does not affect
+    """An observer that reports to a `RequestEffectLog` each request made to a simulated cluster's agents, and
+    each change that takes effect. It wraps the agents without adding an `await`, so it does not affect
     scheduling."""
 
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: RequestEffectLog) -> None:
         self._ledger = ledger
         self._numbers = count()
         """A source of ids for effects that happen on a single node."""
@@ -73,13 +73,13 @@ class RequestAndEffectReporter:
 
         return ObservedStateMachine
 
-    def _wrap_leadership(self, node: str) -> type[Leadership]:
+    def _wrap_leadership(self, node: str) -> type[LeaderTaskSupervisor]:
         ledger, numbers = self._ledger, self._numbers
 
         def on_session_renewed(id_: str) -> None:
             ledger.record_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
 
-        class ObservedLeadership(Leadership):
+        class ObservedLeadership(LeaderTaskSupervisor):
             def __init__(self, driver: Driver, *others: Any) -> None:
                 super().__init__(driver, *others)
                 driver.observers.renewal.append(on_session_renewed)
@@ -117,7 +117,7 @@ class RequestAndEffectReporter:
 
     def _observe_services(self, agent: Agent, node: str) -> None:
         local, ledger = agent.local, self._ledger
-        register, deregister = local.register, local.deregister
+        register, deregister = local.register_service, local.deregister_service
 
         async def record_and_register_service(service: catalog.Service, *others: Any, **options: Any) -> None:
             ledger.record_request(change := next(self._numbers))
@@ -130,5 +130,5 @@ class RequestAndEffectReporter:
                 ledger.record_effect(change, change, f"{node} deregistered {id_}")
             return existed
 
-        local.register = record_and_register_service  # type: ignore[method-assign]
-        local.deregister = record_and_deregister_service  # type: ignore[method-assign]
+        local.register_service = record_and_register_service  # type: ignore[method-assign]
+        local.deregister_service = record_and_deregister_service  # type: ignore[method-assign]

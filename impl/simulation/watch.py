@@ -18,7 +18,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.simulation.effects import Ledger, RequestAndEffectReporter
+from splitbrain.impl.simulation.effects import RequestAndEffectReporter, RequestEffectLog
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
 from splitbrain.impl.simulation.steps import StepRecorder
@@ -69,7 +69,7 @@ class Watch:
         called."""
         return () if self._steps is None else self._steps.export_steps()
 
-    def report_to(self, ledger: Ledger) -> None:
+    def report_to(self, ledger: RequestEffectLog) -> None:
         """From now on, report the agents' requests and the changes that they cause to `ledger`."""
         self._effects = RequestAndEffectReporter(ledger)
 
@@ -165,8 +165,8 @@ def _instrument_state_machine(state: type[StateMachine]) -> Any:
             self._report_digest_if_due(index)
             return result
 
-        def advance(self, index: int) -> None:
-            super().advance(index)
+        def advance_last_applied(self, index: int) -> None:
+            super().advance_last_applied(index)
             self._report_digest_if_due(index)
 
         def _report_digest_if_due(self, index: int) -> None:

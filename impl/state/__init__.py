@@ -12,27 +12,34 @@ commands, and `machine` combines them. `impl.features` defines the actual tables
 """
 
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder, StateError
-from splitbrain.impl.state.machine import StateMachine, View
-from splitbrain.impl.state.requests import AnyCommand, Command, LongCommand, Query, Unsigned, encode_command
+from splitbrain.impl.state.machine import StateMachine, StateView
+from splitbrain.impl.state.requests import (
+    AnyCommand,
+    Command,
+    IncrementalCommand,
+    Query,
+    Unsigned,
+    encode_command,
+)
 from splitbrain.impl.state.store import Schema, Store, Table
-from splitbrain.impl.state.watches import Watch, Watches
+from splitbrain.impl.state.watches import Watch, WatchRegistry
 
 __all__ = [
     "AnyCommand",
     "Command",
     "GarbledCommand",
     "GarbledSnapshot",
+    "IncrementalCommand",
     "IndexOutOfOrder",
-    "LongCommand",
     "Query",
     "Schema",
     "StateError",
     "StateMachine",
+    "StateView",
     "Store",
     "Table",
     "Unsigned",
-    "View",
     "Watch",
-    "Watches",
+    "WatchRegistry",
     "encode_command",
 ]

@@ -2,10 +2,10 @@
 
 It is independent of the features, which supply its `schemas` and `commands`.
 
-A snapshot is taken in two steps, so that it does not block the agent. `view` copies references to the
-immutable rows (measured: 6 ms for 100,000 rows). `View.encode` may then run in a worker thread while further
-commands are applied. It encodes in chunks, because msgspec holds the GIL (0.03 ms per chunk), and needs about
-as much extra memory as the values occupy.
+A snapshot is taken in two steps, so that it does not block the agent. `capture_view` copies references to the
+immutable rows (measured: 6 ms for 100,000 rows). `StateView.encode` may then run in a worker thread while
+further commands are applied. It encodes in chunks, because msgspec holds the GIL (0.03 ms per chunk), and
+needs about as much extra memory as the values occupy.
 
 An encoded snapshot is a sequence of msgpack messages, each preceded by its length as a little-endian u32:
 a header, and then chunks of rows, table by table. Equal states have equal snapshots. A table that never had a
@@ -26,11 +26,11 @@ from typing import Any, NamedTuple
 import msgspec
 from sortedcontainers import SortedDict
 
-from splitbrain.impl.formats.versions import USE_NEWER, describe_newer_version, read_version
+from splitbrain.impl.formats.versions import USE_NEWER, format_newer_version_error, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
 from splitbrain.impl.state.requests import (
     AnyCommand,
-    LongCommand,
+    IncrementalCommand,
     compute_encoded_command_prefix,
     make_union_decoder,
 )
@@ -77,7 +77,7 @@ class _HeaderV1(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class StateView:
     """An immutable copy of the whole state after the log entry `last_applied`, from which a snapshot can
     be encoded."""
 
@@ -85,9 +85,9 @@ class View:
     _tables: list[tuple[str, int, list[Any]]]
     """The name, index and rows of each table."""
 
-    def without(self, schema: Schema[Any]) -> View:
+    def without_table(self, schema: Schema[Any]) -> StateView:
         """Return a copy of this view without the table of `schema`."""
-        return View(self.last_applied, [table for table in self._tables if table[0] != schema.name])
+        return StateView(self.last_applied, [table for table in self._tables if table[0] != schema.name])
 
     def encode(self) -> bytes:
         """Encode the view as a snapshot for `StateMachine.restore`. May be called from another thread."""
@@ -104,24 +104,24 @@ class View:
 
 
 class StateMachine:
-    """The replicated state of one server. It is not thread-safe, but its `View`s are."""
+    """The replicated state of one server. It is not thread-safe, but its `StateView`s are."""
 
     def __init__(self, schemas: Sequence[Schema[Any]], commands: Sequence[type[AnyCommand]]) -> None:
         self.store = Store(schemas)
         self.last_applied = 0
         self._decoder = make_union_decoder(commands)
         self._long = tuple(
-            compute_encoded_command_prefix(kind) for kind in commands if issubclass(kind, LongCommand)
+            compute_encoded_command_prefix(kind) for kind in commands if issubclass(kind, IncrementalCommand)
         )
 
-    def decode(self, data: bytes) -> AnyCommand:
+    def decode_command(self, data: bytes) -> AnyCommand:
         """Decode the command in a log entry. Raises msgspec.MsgspecError."""
         command: AnyCommand = self._decoder.decode(data)
         return command
 
-    def prepare(self, index: int, data: bytes) -> Iterator[None] | None:
-        """If `data` encodes a `LongCommand`, return an iterator that does the command's slow work in short
-        steps, ahead of `apply`. Otherwise return None.
+    def prepare_long_command(self, index: int, data: bytes) -> Iterator[None] | None:
+        """If `data` encodes an `IncrementalCommand`, return an iterator that does the command's slow work in
+        short steps, ahead of `apply`. Otherwise return None.
 
         No other entry may be applied between these steps and `apply`. Skipping the steps only makes `apply`
         slower.
@@ -129,10 +129,10 @@ class StateMachine:
         if not data.startswith(self._long):
             return None
         try:
-            command = self.decode(data)
+            command = self.decode_command(data)
         except msgspec.MsgspecError:
             return None  # `apply` will report the error.
-        return command.prepare(self.store, index) if isinstance(command, LongCommand) else None
+        return command.prepare(self.store, index) if isinstance(command, IncrementalCommand) else None
 
     def apply(self, index: int, data: bytes) -> Any:
         """Apply the command of the log entry at `index`, wake the affected watches, and return its result.
@@ -142,7 +142,7 @@ class StateMachine:
         """
         self._check_index_order(index)
         try:
-            command = self.decode(data)
+            command = self.decode_command(data)
         except msgspec.MsgspecError as error:
             raise GarbledCommand(index, str(error)) from None
         result = command.apply(self.store, index)
@@ -150,23 +150,23 @@ class StateMachine:
         self.store.wake_watches_of_changed_keys()
         return result
 
-    def advance(self, index: int) -> None:
+    def advance_last_applied(self, index: int) -> None:
         """Advance `last_applied` past a no-op or configuration entry. Raises IndexOutOfOrder."""
         self._check_index_order(index)
         self.last_applied = index
 
-    def view(self) -> View:
+    def capture_view(self) -> StateView:
         """Return an immutable view of the current state, from which a snapshot can be encoded."""
         tables = [
             (table.schema.name, table.index, table.rows())
             for table in self.store.tables
             if table.index or len(table)
         ]
-        return View(self.last_applied, tables)
+        return StateView(self.last_applied, tables)
 
     def snapshot(self) -> bytes:
         """Return the encoded snapshot of the current state. This blocks until all rows are encoded."""
-        return self.view().encode()
+        return self.capture_view().encode()
 
     def restore(self, data: bytes) -> None:
         """Replace the whole state with a snapshot, and wake all watches.
@@ -197,7 +197,7 @@ class StateMachine:
             name = table.schema.name
             self.store.outdated.append(table.replace_all(contents[name], indexes.get(name, 0)))
         self.last_applied = last_applied
-        self.store.wake_all()
+        self.store.wake_all_watches()
 
     def digest(self) -> str:
         """Return a hash of the whole state, including `last_applied`. It costs as much as a snapshot."""
@@ -235,7 +235,9 @@ def _read_header(message: memoryview) -> _Header:
     """Decode the header of any known version. Raises GarbledSnapshot."""
     version = read_version(message, msgspec.msgpack.decode)
     if version > SNAPSHOT_VERSION:
-        raise GarbledSnapshot(f"the snapshot's state: {describe_newer_version(version, SNAPSHOT_VERSION)}")
+        raise GarbledSnapshot(
+            f"the snapshot's state: {format_newer_version_error(version, SNAPSHOT_VERSION)}"
+        )
     if version < 1:
         raise GarbledSnapshot(f"there is no format version {version}")
     try:

@@ -40,7 +40,7 @@ class Query(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
 class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that changes the state. It must not use a clock, randomness or iteration over a set."""
 
-    def validation_error(self) -> str:
+    def find_validation_error(self) -> str:
         """Return why the command is invalid in any state and must not be proposed, or "" if it is valid."""
         return ""
 
@@ -49,7 +49,7 @@ class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type")
         raise NotImplementedError
 
 
-class LongCommand(Command[Result_co], frozen=True):
+class IncrementalCommand(Command[Result_co], frozen=True):
     """A command that could block a server for longer than a heartbeat timeout if it ran in one step."""
 
     def prepare(self, store: Store, index: int) -> Iterator[None]:

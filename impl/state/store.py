@@ -21,7 +21,7 @@ from typing import Any, Generic, TypeVar
 from sortedcontainers import SortedDict
 
 from splitbrain.impl.state.result_cache import ResultCache
-from splitbrain.impl.state.watches import Watch, Watches
+from splitbrain.impl.state.watches import Watch, WatchRegistry
 
 Row = TypeVar("Row")
 Answer = TypeVar("Answer")
@@ -56,7 +56,7 @@ class Table(Generic[Row]):
 
     def __init__(self, schema: Schema[Row], store: Store) -> None:
         self.schema = schema
-        self.watches = Watches(store.touched)
+        self.watches = WatchRegistry(store.touched)
         self.index = 0
         """The log index of the latest change or removal; 0 if there was none."""
         self._store = store
@@ -81,20 +81,20 @@ class Table(Generic[Row]):
 
     def get(self, key: str) -> Row | None:
         if self._store.seen is not None:
-            self._record_read(self.watches.on_key, key)
+            self._record_read(self.watches.watch_key, key)
         row: Row | None = self._rows.get(key)
         return row
 
     def list_rows_with_prefix(self, prefix: str) -> list[Row]:
         """Return the rows whose keys begin with `prefix`, sorted by key."""
         if self._store.seen is not None:
-            self._record_read(self.watches.on_prefix, prefix)
+            self._record_read(self.watches.watch_prefix, prefix)
         return list(map(self._rows.__getitem__, self._iter_keys_with_prefix(prefix)))
 
     def keys(self) -> list[str]:
         """Return all keys, sorted. For a large table this is much faster than reading the rows."""
         if self._store.seen is not None:
-            self._record_read(self.watches.on_prefix, "")
+            self._record_read(self.watches.watch_prefix, "")
         return list(self._rows)
 
     def _record_read(self, register: Callable[[str, Callable[[], None]], Watch], name: str) -> None:
@@ -165,14 +165,15 @@ class Store:
         self.touched: dict[Watch, None] = {}
         """The watches that the next `wake_watches_of_changed_keys` will wake, as an ordered set."""
         self.undo: list[tuple[Table[Any], str, Any]] | None = None
-        """The undo log since `begin`, as (table, key, old row), oldest first; None outside a transaction."""
+        """The undo log since `begin_transaction`, as (table, key, old row), oldest first; None outside a
+        transaction."""
         self.seen: list[Registration] | None = None
         """The reads of the query that `run_query_tracking_reads` is running; None at other times."""
         self.result_cache = ResultCache(RESULT_CACHE_SIZE)
         """The cache of query results. A result's version is the index of the latest change that it depends
         on."""
         self.prepared: Any = None
-        """The intermediate result that `LongCommand.prepare` leaves for `apply`."""
+        """The intermediate result that `IncrementalCommand.prepare` leaves for `apply`."""
         self.outdated: list[dict[str, Any]] = []
         """The rows of replaced tables. Freeing a million rows is slow, so `free_replaced_rows` does it in
         steps."""
@@ -191,12 +192,12 @@ class Store:
 
     # Transactions
 
-    def begin(self) -> None:
-        """Start a transaction, which `end` commits or rolls back."""
+    def begin_transaction(self) -> None:
+        """Start a transaction, which `end_transaction` commits or rolls back."""
         self.undo = []
         self._indexes_before = [table.index for table in self.tables]
 
-    def end(self, keep: bool) -> None:
+    def end_transaction(self, keep: bool) -> None:
         """Commit the transaction if `keep` is true. Otherwise roll it back without waking any watch."""
         undo, self.undo = self.undo or [], None
         if keep:
@@ -230,7 +231,7 @@ class Store:
             for watch in touched:
                 watch.wake()
 
-    def wake_all(self) -> None:
+    def wake_all_watches(self) -> None:
         """Run the callbacks of all watches and clear the result cache. Call this when the whole state or
         the leader may have changed."""
         self._invalidate_cache_and_watches()

@@ -30,7 +30,8 @@ class Watch:
     Watches are compared by identity."""
 
     def __init__(self, registry: dict[str, dict[Watch, None]], name: str, wake: Callable[[], None]) -> None:
-        """Register the watch. Callers use `Watches.on_key` or `Watches.on_prefix` instead."""
+        """Register the watch. Callers use `WatchRegistry.watch_key` or `WatchRegistry.watch_prefix`
+        instead."""
         self._registry = registry
         self._name = name
         self._wake: Callable[[], None] | None = wake
@@ -51,7 +52,7 @@ class Watch:
             del self._registry[self._name]
 
 
-class Watches:
+class WatchRegistry:
     """The watches on one table.
 
     A watch's `wake` callback runs once after each command that touches its key or prefix, and once per
@@ -67,11 +68,11 @@ class Watches:
         self._on_prefix: dict[str, dict[Watch, None]] = {}
         self._touched = touched
 
-    def on_key(self, key: str, wake: Callable[[], None]) -> Watch:
+    def watch_key(self, key: str, wake: Callable[[], None]) -> Watch:
         """Register `wake` to be called when this key is created, changed or removed."""
         return Watch(self._on_key, key, wake)
 
-    def on_prefix(self, prefix: str, wake: Callable[[], None]) -> Watch:
+    def watch_prefix(self, prefix: str, wake: Callable[[], None]) -> Watch:
         """Register `wake` to be called when a key with this prefix is created, changed or removed."""
         return Watch(self._on_prefix, prefix, wake)
 

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. Appended data is durable only after `sync` or `install` has returned.
+1. Appended data is durable only after `sync` or `install_snapshot` has returned.
 2. A failed write or flush is fatal (DiskFailed). It is never retried or ignored.
 3. Damaged data is refused (CorruptData), never skipped. The one exception is the torn tail of a write that a
    power cut interrupted. That write was never acknowledged, so it is truncated and reported in `Storage.cut`.

@@ -47,7 +47,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.impl.formats.versions import describe_newer_version
+from splitbrain.impl.formats.versions import format_newer_version_error
 from splitbrain.impl.raft import Configuration, Entry, HardState, Snapshot
 from splitbrain.impl.storage.errors import CorruptData, UnknownVersion
 
@@ -253,7 +253,7 @@ def _check_file_header(file: str, data: bytes, magic: bytes, size: int) -> None:
     if len(data) >= _VERSION.size and data.startswith(magic):
         _, version = _VERSION.unpack_from(data)
         if version > VERSION:
-            raise UnknownVersion(file, len(magic), describe_newer_version(version, VERSION))
+            raise UnknownVersion(file, len(magic), format_newer_version_error(version, VERSION))
     if len(data) < size:
         raise CorruptData(file, 0, f"is {len(data)} bytes long, shorter than its header of {size}")
     if not data.startswith(magic):

@@ -13,12 +13,12 @@ relies on this to distinguish torn tails from damage.
 The following order makes every power cut recoverable:
 
 - A new segment is created atomically with its first batch (`Disk.replace`), after all older ones are flushed.
-- `install` flushes the log, replaces the snapshot, starts a new segment, and then removes the segments that
-  hold only entries before the trailing ones. The new segment names the oldest live segment, so replay detects
-  both a removed file that reappears after a power cut and a missing file. If the log does not reach the
-  snapshot, or has another term at its last index, the power failed before the new segment was created. `open`
-  then discards the log, as `install` would have done. (Raft section 7: entries after a snapshot are kept only
-  if the log has the snapshot's last entry.)
+- `install_snapshot` flushes the log, replaces the snapshot, starts a new segment, and then removes the
+  segments that hold only entries before the trailing ones. The new segment names the oldest live segment, so
+  replay detects both a removed file that reappears after a power cut and a missing file. If the log does not
+  reach the snapshot, or has another term at its last index, the power failed before the new segment was
+  created. `open` then discards the log, as `install_snapshot` would have done. (Raft section 7: entries after
+  a snapshot are kept only if the log has the snapshot's last entry.)
 - `open` rewrites the newest segment with `Disk.replace` before it returns. This truncates a torn tail
   permanently. It also persists data that was only in the page cache, after a killed process or a failed flush
   that marked it clean. All restored state is therefore durable.
@@ -62,8 +62,8 @@ class Storage:
 
     Other files on the same disk are not touched.
 
-    Every method may raise DiskFailed, after which all calls fail. Cancelling `sync` or `install` has the same
-    effect, because the disk's content is then unknown.
+    Every method may raise DiskFailed, after which all calls fail. Cancelling `sync` or `install_snapshot` has
+    the same effect, because the disk's content is then unknown.
     """
 
     cut: TornTail | None
@@ -118,8 +118,8 @@ class Storage:
         """Buffer a hard state and entries for the next `sync`, without touching the disk.
 
         The entries must be contiguous. The first one extends the log or replaces it from its index on. Raises
-        ValueError for a gap, for an entry that a snapshot covers, and for any entry while `install` is
-        discarding the log.
+        ValueError for a gap, for an entry that a snapshot covers, and for any entry while `install_snapshot`
+        is discarding the log.
         """
         self._check_not_failed()
         self._check_entries_can_be_appended(entries)
@@ -135,7 +135,7 @@ class Storage:
         async with self._writing:
             await self._write_pending_records()
 
-    async def install(self, snapshot: Snapshot) -> None:
+    async def install_snapshot(self, snapshot: Snapshot) -> None:
         """Persist a local or received snapshot, and drop the log that it covers.
 
         This also syncs everything appended before. Entries after the snapshot stay if the log has the

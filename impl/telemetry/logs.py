@@ -25,18 +25,18 @@ _UNPRINTABLE[ord("\n")] = "\n  "
 _LEVEL_NAMES = {"WARNING": "WARN", "CRITICAL": "ERROR"}
 
 
-def set_up(config: LogConfig) -> None:
+def install_log_handlers(config: LogConfig) -> None:
     """Install the log handlers. Raises OSError if the log file or syslog cannot be opened."""
     handlers: list[logging.Handler] = [logging.StreamHandler()]
     if config.file:
-        handlers.append(RotatingFile(config))
+        handlers.append(RotatingFileHandler(config))
     if config.syslog:
         from logging.handlers import SysLogHandler  # Imported lazily: it is slow to load and rarely used.
 
         handlers.append(SysLogHandler("/dev/log", config.syslog))
     for handler in handlers:
         handler.setFormatter(JsonFormatter() if config.as_json else TextFormatter())
-        handler.addFilter(Throttle())
+        handler.addFilter(WarningRateLimitFilter())
     logging.basicConfig(handlers=handlers)
     logging.getLogger("asyncio").setLevel(logging.WARNING)
 
@@ -45,7 +45,7 @@ def set_level(level: str) -> None:
     logging.getLogger().setLevel(LOG_LEVELS[level])
 
 
-class Throttle(logging.Filter):
+class WarningRateLimitFilter(logging.Filter):
     """A log filter that limits how often each kind of warning is logged, because outsiders can provoke
     warnings at will."""
 
@@ -106,7 +106,7 @@ def _get_level_name(record: logging.LogRecord) -> str:
     return _LEVEL_NAMES.get(record.levelname, record.levelname)
 
 
-class RotatingFile(logging.Handler):
+class RotatingFileHandler(logging.Handler):
     """A log handler that starts a new file at startup, and when the current one is too large or too old.
 
     File names include their creation time: `consul.log` becomes `consul-1764126000000000000.log`. A path that

@@ -9,7 +9,7 @@ Key = tuple[str, tuple[str | bytes, ...]]
 """A metric's name and the values of its labels."""
 
 
-class Sample:
+class MetricAggregate:
     """The aggregate of one metric's measurements since the agent started."""
 
     __slots__ = ("count", "maximum", "minimum", "squares", "total")
@@ -35,16 +35,16 @@ class Sample:
         return self.total / self.count if self.count else 0.0
 
     @property
-    def deviation(self) -> float:
+    def standard_deviation(self) -> float:
         """The sample standard deviation."""
         pairs = self.count * (self.count - 1)
         spread = self.count * self.squares - self.total * self.total
         return float((max(0.0, spread) / pairs) ** 0.5) if pairs else 0.0
 
 
-class Samples(dict[Key, Sample]):
+class MetricAggregates(dict[Key, MetricAggregate]):
     """The aggregates of all metrics, each created on first use."""
 
-    def __missing__(self, key: Key) -> Sample:
-        self[key] = made = Sample()
+    def __missing__(self, key: Key) -> MetricAggregate:
+        self[key] = made = MetricAggregate()
         return made

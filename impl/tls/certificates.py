@@ -33,11 +33,11 @@ Pair = tuple[bytes, bytes]
 """A certificate and its key, in PEM."""
 
 
-class InvalidAuthority(ValueError):
+class InvalidCertificateAuthority(ValueError):
     """The CA's certificate or key is unreadable or unsupported, or they do not match."""
 
 
-def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
+def make_certificate_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
     """Create a self-signed certificate authority (CA), and return its certificate and private key.
 
     If `domains` is not empty, the CA may issue certificates only for those domains (X.509 name constraints).
@@ -92,11 +92,11 @@ def _load_ca_certificate_and_key(
         certificate = x509.load_pem_x509_certificate(pair[0])
         key = load_pem_private_key(pair[1], password=None)
     except (ValueError, TypeError) as error:
-        raise InvalidAuthority(f"it cannot be read: {error}") from None
+        raise InvalidCertificateAuthority(f"it cannot be read: {error}") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
-        raise InvalidAuthority("its key is neither an RSA nor an elliptic-curve key")
+        raise InvalidCertificateAuthority("its key is neither an RSA nor an elliptic-curve key")
     if key.public_key() != certificate.public_key():
-        raise InvalidAuthority("the key does not match the certificate")
+        raise InvalidCertificateAuthority("the key does not match the certificate")
     return certificate, key
 
 

@@ -42,7 +42,7 @@ CIPHERS = {
 """Maps the cipher suites that Consul accepts to OpenSSL's names. TLS 1.3 suites are not configurable."""
 
 
-class BrokenTls(ValueError):
+class InvalidTlsConfig(ValueError):
     """A TLS setting or file is invalid. The message names it."""
 
 
@@ -75,7 +75,7 @@ class TlsConfig:
     https: ProtocolConfig = field(default_factory=ProtocolConfig)
 
 
-def read(take: Callable[[str, Any], Any]) -> TlsConfig:
+def read_tls_config(take: Callable[[str, Any], Any]) -> TlsConfig:
     """Read and validate the TLS settings. `take(key, default)` returns a key's value. Raises BrokenTls."""
     defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(ProtocolConfig)}
 
@@ -87,10 +87,14 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
                 given[name] = value
         made = ProtocolConfig(**given)
         if made.tls_min_version not in VERSIONS:
-            raise BrokenTls(f"tls.{section}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}")
+            raise InvalidTlsConfig(
+                f"tls.{section}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}"
+            )
         for suite in _list_cipher_suites(made):
             if suite not in CIPHERS:
-                raise BrokenTls(f"tls.{section}.tls_cipher_suites: {suite!r} is none of {', '.join(CIPHERS)}")
+                raise InvalidTlsConfig(
+                    f"tls.{section}.tls_cipher_suites: {suite!r} is none of {', '.join(CIPHERS)}"
+                )
         return made
 
     by_name = bool(take("tls.internal_rpc.verify_server_hostname", False))
@@ -122,11 +126,11 @@ class TlsContexts:
         self.verifies_server_hostname = config.verify_server_hostname
         for section, settings in (("internal_rpc", rpc), ("https", https)):
             if settings.verify_incoming and not (settings.ca_file or settings.ca_path):
-                raise BrokenTls(
+                raise InvalidTlsConfig(
                     f"tls.{section}.verify_incoming: no CA certificates were provided (ca_file, ca_path)"
                 )
             if settings.verify_incoming and not (settings.cert_file and settings.key_file):
-                raise BrokenTls(
+                raise InvalidTlsConfig(
                     f"tls.{section}.verify_incoming: needs a certificate, too (cert_file, key_file)"
                 )
         self.rpc_in = _make_server_context(rpc, "internal_rpc")
@@ -138,7 +142,7 @@ class TlsContexts:
         """The context for outgoing RPC connections; None if they do not use TLS."""
         if rpc.verify_outgoing or config.verify_server_hostname:
             if not (rpc.ca_file or rpc.ca_path):
-                raise BrokenTls(
+                raise InvalidTlsConfig(
                     "tls.internal_rpc.verify_outgoing: no CA certificates were provided (ca_file, ca_path)"
                 )
             self.rpc_out = _make_ssl_context(rpc, "internal_rpc", ssl.PROTOCOL_TLS_CLIENT)
@@ -190,17 +194,17 @@ def _list_ca_files(settings: ProtocolConfig, section: str) -> Iterator[str]:
     elif settings.ca_path:
         files = sorted(str(path) for path in Path(settings.ca_path).rglob("*") if path.is_file())
         if not files:
-            raise BrokenTls(f"tls.{section}.ca_path: there are no files in {settings.ca_path}")
+            raise InvalidTlsConfig(f"tls.{section}.ca_path: there are no files in {settings.ca_path}")
         yield from files
 
 
-def _make_file_error(key: str, files: str, error: OSError) -> BrokenTls:
+def _make_file_error(key: str, files: str, error: OSError) -> InvalidTlsConfig:
     why = (
         (error.reason or "").lower().replace("_", " ") if isinstance(error, ssl.SSLError) else error.strerror
     )
-    return BrokenTls(f"{key}: {files}: {why or 'no certificate, or no matching key'}")
+    return InvalidTlsConfig(f"{key}: {files}: {why or 'no certificate, or no matching key'}")
 
 
 def _refuse_encrypted_key() -> str:
     """Refuse an encrypted key, for which OpenSSL would otherwise prompt on the terminal."""
-    raise BrokenTls("tls: a key with a passphrase cannot be used")
+    raise InvalidTlsConfig("tls: a key with a passphrase cannot be used")

@@ -90,7 +90,7 @@ class WatchCursor:
         path, query = self._plan.build_request()
         return path, query | ({"index": self._index, "wait": f"{WAIT_SECONDS}s"} if self._index else {})
 
-    def record_failure(self) -> int:
+    def record_failure_and_get_delay(self) -> int:
         """Count a failed query, and return the delay before the next one."""
         self._failures += 1
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)

@@ -23,10 +23,10 @@ from splitbrain.harness.options import (
     parse_options as parsed,
 )
 from splitbrain.harness.options.rerun import TYPED
-from splitbrain.harness.options.rerun import build_command_prefix as program
 from splitbrain.harness.options.rerun import build_isolated_pytest_arguments as alone
 from splitbrain.harness.options.rerun import build_rerun_command as command
-from splitbrain.harness.options.rerun import recover_pytest_command as typed
+from splitbrain.harness.options.rerun import build_splitbrain_test_argv as program
+from splitbrain.harness.options.rerun import reconstruct_pytest_command as typed
 from splitbrain.harness.options.resolve import build_test_record as record
 from splitbrain.harness.options.resolve import build_world as world
 from splitbrain.harness.options.resolve import choose_world

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.faults import Faults
-from splitbrain.harness.faults.timeline import Condition
+from splitbrain.harness.faults.timeline import ClusterCondition
 from splitbrain.harness.history import NEMESIS, History, Op
 from tests.support.fault_histories import CUT, HEAL, NODES, SECOND, judge
 
@@ -160,7 +160,16 @@ def test_the_smaller_half_and_the_larger_are_told_apart_by_the_servers() -> None
         ("majority", ["n3", "n4", "n5"]),
         ("minority", ["n1", "n2"]),
     ]
-    assert len(list(Condition(0, 0, cut=frozenset((a, b) for a, b in HALVES["cut"])).components(NODES))) == 2
+    assert (
+        len(
+            list(
+                ClusterCondition(
+                    0, 0, cut=frozenset((a, b) for a, b in HALVES["cut"])
+                ).find_connected_components(NODES)
+            )
+        )
+        == 2
+    )
 
 
 def test_a_majority_is_told_with_the_nodes_that_another_fault_took_from_it() -> None:

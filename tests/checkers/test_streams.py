@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.checkers.streams import Publishers, StreamContents
+from splitbrain.checkers.streams import PublisherRecovery, StreamContents
 from splitbrain.harness.history import History, Op
 
 
@@ -99,5 +99,7 @@ def test_consuming_reads_add_up(valid, reads):
 
 @pytest.mark.parametrize(("valid", "extra"), [("valid", {}), ("invalid", {"stalled": 12.5})])
 def test_a_stalled_connection_is_a_failure_of_liveness(valid, extra):
-    verdict = Publishers().check(history((1, "flush", ["a"], "ok", {"acknowledged": [list(A)], **extra})))
+    verdict = PublisherRecovery().check(
+        history((1, "flush", ["a"], "ok", {"acknowledged": [list(A)], **extra}))
+    )
     assert (verdict.valid, verdict.outcome) == (valid, "liveness")

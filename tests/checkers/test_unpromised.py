@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.checkers.counter import Counter
 from splitbrain.checkers.set_full import SetFull
-from splitbrain.checkers.unpromised import Hoped, limit_to_promise
+from splitbrain.checkers.unpromised import Hoped, restrict_checker_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import build_headline
@@ -67,7 +67,7 @@ def fault(kind: str, *nodes: str, **told: Any) -> list[tuple[str, Any]]:
 
 def check(exemption: Exemption, *steps: tuple[Any, ...], linearizable: bool = True) -> Any:
     promise = Promise("No write is lost", unless=(exemption,))
-    return limit_to_promise(SetFull(linearizable), promise, NODES).check(history(*steps))
+    return restrict_checker_to_promise(SetFull(linearizable), promise, NODES).check(history(*steps))
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_without_durable_reads_only_an_unacknowledged_write_may_vanish(outcome: 
     register = history(("write", 1), ("write", 2, outcome), ("read", 2), ("cas", [1, 3]))
     for checker, recorded in ((SetFull(), elements), (StaleReads(), register)):
         assert checker.check(recorded).valid == "invalid"
-        assert limit_to_promise(checker, promise, NODES).check(recorded).valid == valid
+        assert restrict_checker_to_promise(checker, promise, NODES).check(recorded).valid == valid
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,9 @@ def test_an_outage_counts_unless_the_fault_ends_the_promise_to_recover(
     promise = Promise("No write is lost", unless=(Exemption("power cut", recovers=recovers),))
     recorded = history(("add", 1), *fault(kind, "n1"), ("read", [1]))
     outage = Problem("recovery", "no operation succeeded on n1")
-    assert judge(recorded, [limit_to_promise(SetFull(), promise, NODES)], [outage]).outcome == outcome
+    assert (
+        judge(recorded, [restrict_checker_to_promise(SetFull(), promise, NODES)], [outage]).outcome == outcome
+    )
 
 
 @pytest.mark.parametrize(("restarted", "valid"), [(["n1"], "allowed"), ([], "invalid")])
@@ -151,20 +153,21 @@ def test_a_leader_that_was_killed_to_cause_an_election_has_crashed(restarted, va
 
 def test_a_crash_does_not_excuse_a_register_value_that_no_client_wrote():
     invented = history(("write", 1), *fault("kill", "n1"), ("read", 777))
-    verdict = limit_to_promise(StaleReads(), Promise("x", unless=(CRASH,)), NODES).check(invented)
+    verdict = restrict_checker_to_promise(StaleReads(), Promise("x", unless=(CRASH,)), NODES).check(invented)
     assert verdict.valid == "invalid" and "777" in verdict.summary
 
 
 def test_an_unacknowledged_write_does_not_excuse_a_read_before_it_began():
     early = history(("add", 1), ("read", [1, 2]), ("add", 2, "info"), ("read", [1, 2]))
     assert (
-        limit_to_promise(SetFull(), Promise("x", durable_reads=False), NODES).check(early).valid == "invalid"
+        restrict_checker_to_promise(SetFull(), Promise("x", durable_reads=False), NODES).check(early).valid
+        == "invalid"
     )
 
 
 @pytest.mark.parametrize(("at", "outcome"), [(0.0, "crashed"), (1000.0, "valid")])
 def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at, outcome):
-    checker = limit_to_promise(
+    checker = restrict_checker_to_promise(
         SetFull(), Promise("x", unless=(Exemption("power cut", recovers=False),)), NODES
     )
     run = history(("add", 1), *fault("power", "n1"), ("read", [1]))

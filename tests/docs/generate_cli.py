@@ -96,7 +96,7 @@ def describe_proconsul():
         rows = list(map(describe_flag, command.flags))
         yield f"### proconsul {command.name}"
         if command.name == "agent":
-            yield f"```text\n{agent_flags.usage()}\n```"
+            yield f"```text\n{agent_flags.format_usage()}\n```"
             continue
         yield f"`proconsul {command.name} {command.arguments}`" * bool(command.arguments)
         yield escape(command.about or f"{command.summary}.")

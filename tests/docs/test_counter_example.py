@@ -25,7 +25,7 @@ from splitbrain.harness.simulation.scenario import (
     simulate_seed,
 )
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 EXAMPLE = Path(__file__).parents[2] / "docs" / "examples" / "counter"
@@ -60,7 +60,7 @@ def _there(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def play(system: str, seed: int, agent: list[str] | None = None) -> SimulatedRun:
     faults = "partition,pause,network"
-    plan = Plan(workloads=(WORKLOAD,), nemesis=faults, system=system, agent=agent, nodes=3, servers=3)
+    plan = SweepPlan(workloads=(WORKLOAD,), nemesis=faults, system=system, agent=agent, nodes=3, servers=3)
     return simulate_seed(plan.record(WORKLOAD, seed))
 
 

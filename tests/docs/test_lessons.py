@@ -16,7 +16,7 @@ from tests.support.lessons import COMMANDS, ROOT
 
 def lesson(
     command: str, folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> tuple[str, list[protocol_trace.Step]]:
+) -> tuple[str, list[protocol_trace.ProtocolEvent]]:
     """What came out of it, and what the nodes did."""
     monkeypatch.chdir(ROOT)
     main([*shlex.split(command), f"--store={folder}"])

@@ -81,7 +81,10 @@ def test_a_generated_page_is_current(script):
     [
         ("workloads.md", workloads()),
         ("systems.md", registry.SYSTEMS),
-        ("faults.md", [*catalogue.registry(), *catalogue.list_unsurvivable_factories(), *partition.TARGETS]),
+        (
+            "faults.md",
+            [*catalogue.registry(), *catalogue.list_unsurvivable_fault_factories(), *partition.TARGETS],
+        ),
     ],
     ids=["workloads", "systems", "faults"],
 )

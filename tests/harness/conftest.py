@@ -161,7 +161,7 @@ class Bench:
             names,
             capabilities=MemoryWorld().capabilities,
             nodes=5,
-            timing=nemesis.Timing(self.test.time_limit),
+            timing=nemesis.FaultTiming(self.test.time_limit),
             seed=1,
         )
         self.change(nemesis=replace(package, **changes))  # type: ignore[arg-type]

@@ -12,7 +12,7 @@ import pytest
 import splitbrain
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import Model
-from splitbrain.harness.generator.simulate import perfect
+from splitbrain.harness.generator.simulate import simulate_successes
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation import scenario
 
@@ -26,7 +26,7 @@ def run_example(owner, namespace):
 def test_the_generator_example_mixes_reads_and_writes():
     namespace = {"itertools": itertools}
     run_example(splitbrain.generator, namespace)
-    assert {op.f for op in perfect(namespace["source"])} == {"read", "write"}
+    assert {op.f for op in simulate_successes(namespace["source"])} == {"read", "write"}
 
 
 def test_the_scenario_example_is_valid():

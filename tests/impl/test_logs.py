@@ -7,7 +7,12 @@ import logging
 from pathlib import Path
 
 from splitbrain.impl.config import LogConfig
-from splitbrain.impl.telemetry.logs import JsonFormatter, RotatingFile, TextFormatter, Throttle
+from splitbrain.impl.telemetry.logs import (
+    JsonFormatter,
+    RotatingFileHandler,
+    TextFormatter,
+    WarningRateLimitFilter,
+)
 
 
 def record(text: str) -> logging.LogRecord:
@@ -33,7 +38,7 @@ def test_programs_get_an_object_a_line() -> None:
 def test_a_log_file_begins_anew_when_it_is_large_or_old_and_few_stay(tmp_path: Path) -> None:
     now = [1_000]
     config = LogConfig(file=f"{tmp_path}/logs/", rotate_bytes=5, rotate_ns=100, files_max=2)
-    file = RotatingFile(config, lambda: now[0])
+    file = RotatingFileHandler(config, lambda: now[0])
     for text, later in (("first", 1), ("second", 1), ("third", 100), ("last", 1)):
         file.handle(record(text))
         now[0] += later
@@ -44,16 +49,16 @@ def test_a_log_file_begins_anew_when_it_is_large_or_old_and_few_stay(tmp_path: P
 
 
 def test_a_flood_of_one_warning_is_cut_short_and_hides_no_other() -> None:
-    throttle = Throttle()
+    throttle = WarningRateLimitFilter()
     logged = list(filter(throttle.filter, [record("refused") for _ in range(1000)]))
-    assert len(logged) == Throttle.LINES
+    assert len(logged) == WarningRateLimitFilter.LINES
     assert "more such warnings are not logged" in TextFormatter().format(logged[-1])
     assert throttle.filter(record("another"))
     later = record("refused")
-    later.created += Throttle.SECONDS
+    later.created += WarningRateLimitFilter.SECONDS
     assert throttle.filter(later)
 
 
 def test_a_log_file_is_not_world_readable(tmp_path: Path) -> None:
-    RotatingFile(LogConfig(file=f"{tmp_path}/")).close()
+    RotatingFileHandler(LogConfig(file=f"{tmp_path}/")).close()
     assert [path.stat().st_mode & 0o007 for path in tmp_path.iterdir()] == [0]

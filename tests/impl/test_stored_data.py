@@ -199,6 +199,8 @@ def test_a_command_of_a_newer_release_is_not_applied():
 def test_an_archive_of_a_newer_format_is_refused(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(snapshot_archive, "VERSION", snapshot_archive.VERSION + 1)
-        archive = asyncio.run(snapshot_archive.pack(snapshot_archive.Meta(1, 1, 0), [state_of(PREVIOUS)]))
+        archive = asyncio.run(
+            snapshot_archive.pack(snapshot_archive.ArchiveMetadata(1, 1, 0), [state_of(PREVIOUS)])
+        )
     with pytest.raises(snapshot_archive.BrokenArchive, match="use the newer version"):
         asyncio.run(snapshot_archive.unpack(archive))

@@ -15,14 +15,14 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import hits
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import ResourceLimits
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
-from splitbrain.nemesis.power import Power
+from splitbrain.nemesis.power import PowerCutNemesis
 from tests.support.nemeses import ALL, Watched, on_cluster, package, starts
 from tests.support.privileges import require_fuse
 
@@ -41,7 +41,7 @@ def test_a_power_cut_says_on_whose_disk_nothing_was_ever_written(tmp_path: Path)
             for folder, hit in ((".", False), ("data", True)):
                 await cluster.start("n1", ["sleep", "1000"], {})
                 (await cluster.run("n1", ["sh", "-c", f"echo entry >> {folder}/log"])).check()
-                told = await Power().invoke(environment, Operation("start-power", "all"))
+                told = await PowerCutNemesis().invoke(environment, Operation("start-power", "all"))
                 assert told["nodes"] == ["n1"]
                 assert hits(told) == hit
         finally:
@@ -119,7 +119,7 @@ def test_a_limit_that_nobody_ran_into_hit_nobody(said: str | None, lacked: list[
 
 
 def few(names: str, nodes: int) -> Package:
-    timing = nemesis.Timing(30.0, fault_seconds=4.0)
+    timing = nemesis.FaultTiming(30.0, fault_seconds=4.0)
     return nemesis.build_package(names, capabilities=ALL, nodes=nodes, timing=timing, seed=1)
 
 
@@ -128,7 +128,7 @@ def test_power_goes_while_disks_are_slow_though_two_kinds_that_stop_nodes_take_t
         """The share of all faults' time in which there are two."""
         spans: dict[str, list[tuple[int, int]]] = {}
         begun: dict[str, int] = {}
-        for event in filter_invocations(perfect(gen.nemesis(few(names, 3).generator))):
+        for event in filter_invocations(simulate_successes(gen.nemesis(few(names, 3).generator))):
             verb, _, kind = event.f.partition("-")
             if verb == "start":
                 begun[kind] = event.time

@@ -77,7 +77,7 @@ def test_in_a_majorities_ring_every_node_sees_a_majority_but_never_all_of_them_a
     grudge = grudges.majorities_ring(nodes, random)
     assert grudge and is_symmetric(grudge)
     for node in nodes:
-        assert len(hears(grudge, nodes, node)) >= grudges.majority(len(nodes))
+        assert len(hears(grudge, nodes, node)) >= grudges.compute_majority_size(len(nodes))
 
 
 @given(nodes=st.sampled_from([3, 4, 5]).map(lambda n: tuple("abcde"[:n])), random=seeds)

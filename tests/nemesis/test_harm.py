@@ -10,16 +10,16 @@ import pytest
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
 from splitbrain.harness.worlds import NO_LIMITS, Exit
-from splitbrain.nemesis.disk import Disk
-from splitbrain.nemesis.resources import KINDS, Resources
+from splitbrain.nemesis.disk import DiskNemesis
+from splitbrain.nemesis.resources import KINDS, ResourceLimitNemesis
 from tests.support.nemeses import Watched, on_cluster
 
 
 @pytest.mark.parametrize(
     ("nemesis", "kind", "does", "value", "whole"),
     [
-        (Resources("memory", KINDS["memory"][0]), "memory", "starve", {}, NO_LIMITS),
-        (Disk(), "disk", "set_disk", {"condition": "full"}, "ordinary"),
+        (ResourceLimitNemesis("memory", KINDS["memory"][0]), "memory", "starve", {}, NO_LIMITS),
+        (DiskNemesis(), "disk", "set_disk", {"condition": "full"}, "ordinary"),
     ],
     ids=["memory", "disk"],
 )

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.nemesis.membership import Membership
+from splitbrain.nemesis.membership import MembershipNemesis
 
 
 class Slow:
@@ -47,7 +47,7 @@ class Nodes:
 
 def test_a_replacement_that_failed_is_finished_when_everything_is_healed() -> None:
     async def scenario() -> None:
-        cluster, nemesis = Nodes(), Membership()
+        cluster, nemesis = Nodes(), MembershipNemesis()
 
         async def start(node: str) -> None:
             cluster.up.add(node)
@@ -102,7 +102,7 @@ def test_a_server_is_replaced_once_the_last_one_is_a_member() -> None:
             taken=set(),
         )
         order = {"nodes": ["n3"], "target": "one", "change": "replace"}
-        done = await Membership().invoke(environment, Operation("start-membership", order))
+        done = await MembershipNemesis().invoke(environment, Operation("start-membership", order))
         assert done["note"] == "not every server is a full member: it was only restarted"
         assert (system.tries, cluster.up) == (0, {"n1", "n2", "n3"})
 

@@ -14,14 +14,14 @@ from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds.conformance import Probes
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES
 from splitbrain.harness.worlds.netns.cluster import Netns
-from splitbrain.nemesis.network import Network
+from splitbrain.nemesis.network import NetworkNemesis
 
 
 def test_links_that_flap_are_cut_and_whole_by_turns_until_they_are_healed(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = await Netns().open(NODES, tmp_path)
         try:
-            probes, network = Probes(cluster), Network()
+            probes, network = Probes(cluster), NetworkNemesis()
             await probes.start()
             environment = Environment(cluster, Memory(), Options(NODES, servers=3), Random(1))
             fault = {"links": "all", "lost": 1.0, "flap_seconds": 0.1}

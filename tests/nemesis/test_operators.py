@@ -32,11 +32,11 @@ from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import NemesisError
-from splitbrain.nemesis.kill import Kill
-from splitbrain.nemesis.maintenance import OPERATION, Maintenance
-from splitbrain.nemesis.moments import MomentTriggeredNemesis
+from splitbrain.nemesis.kill import KillNemesis
+from splitbrain.nemesis.maintenance import OPERATION, MaintenanceNemesis
+from splitbrain.nemesis.moments import EventTriggeredNemesis
 from splitbrain.nemesis.schedule import PostponedSchedule
-from splitbrain.nemesis.upgrade import Upgrade
+from splitbrain.nemesis.upgrade import UpgradeNemesis
 from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
 
 UPGRADED = Options(nodes=NODES, servers=5, extra={"a": "1"}, upgrade_to=("next --fast", "b=2", "a=3"))
@@ -59,7 +59,7 @@ class Started(Memory):
 def test_nodes_go_over_one_by_one_and_back_and_stay_so_if_they_are_killed(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
         system = Started()
-        environment, upgrade, kill = replace(environment, system=system), Upgrade(), Kill()
+        environment, upgrade, kill = replace(environment, system=system), UpgradeNemesis(), KillNemesis()
         told = await upgrade.invoke(environment, Operation("start-upgrade", "all"))
         assert (told["nodes"], told["to"]) == (list(NODES), ["next --fast", "b=2", "a=3"])
         later = (["next", "--fast"], {"a": "3", "b": "2"})
@@ -85,7 +85,7 @@ def test_an_upgrade_among_other_faults_waits_in_vain_once(tmp_path: Path) -> Non
 
     async def work(cluster: Watched, environment: Environment) -> None:
         system = Down()
-        await Upgrade().invoke(replace(environment, system=system), Operation("start-upgrade", "all"))
+        await UpgradeNemesis().invoke(replace(environment, system=system), Operation("start-upgrade", "all"))
         assert len(system.started) == 5 and len(waited) == 2
 
     on_cluster(tmp_path, work, UPGRADED)
@@ -182,7 +182,7 @@ def test_a_real_node_runs_another_program_until_it_goes_back(tmp_path: Path) -> 
                 while cluster.log("n1").read_text() != text:  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
 
-        upgrade = Upgrade()
+        upgrade = UpgradeNemesis()
         await says("old\n")  # a program that is stopped at once says nothing
         await upgrade.invoke(environment, Operation("start-upgrade", "all"))
         await says("old\nnew\n")
@@ -217,7 +217,7 @@ def test_a_system_is_maintained_as_its_adapter_declares_and_who_refuses_is_told(
         package("maintenance", ALL)
 
     async def work(cluster: Watched, environment: Environment) -> None:
-        system, maintenance = Kept(), Maintenance()
+        system, maintenance = Kept(), MaintenanceNemesis()
         environment = replace(environment, system=system)
         told = await maintenance.invoke(environment, Operation("start-maintenance", ["all", "reload"]))
         others = ["n1", "n3", "n4", "n5"]
@@ -236,7 +236,7 @@ def test_an_operation_that_hangs_beside_other_faults_is_given_up(tmp_path, monke
                 await asyncio.Event().wait()
 
     async def work(cluster, environment):
-        environment, maintenance = replace(environment, system=Hanging()), Maintenance(background=True)
+        environment, maintenance = replace(environment, system=Hanging()), MaintenanceNemesis(background=True)
         await maintenance.invoke(environment, Operation("start-maintenance", ["all", "reload"]))
         ended = await maintenance.invoke(environment, Operation("stop-maintenance"))
         assert ended == {"done": ["n1", "n3", "n4", "n5"], "refused": {"n2": "no answer in time"}}
@@ -268,7 +268,9 @@ def test_proconsul_goes_over_to_what_its_files_define_and_keeps_what_was_registe
         client = HttpClient(cluster, "n1", HTTP_PORT)
         await client.request("PUT", "/v1/agent/service/register", b'{"Name": "own"}')
         for times in ("1", "2"):
-            told = await Maintenance().invoke(environment, Operation("start-maintenance", ["all", "reload"]))
+            told = await MaintenanceNemesis().invoke(
+                environment, Operation("start-maintenance", ["all", "reload"])
+            )
             assert told["nodes"] == ["n1"]
             services = json.loads((await client.request("GET", "/v1/agent/services")).body)
             assert services.keys() == {"own", "reloaded"}
@@ -284,7 +286,7 @@ def test_proconsul_goes_over_to_what_its_files_define_and_keeps_what_was_registe
 def test_a_fault_comes_when_a_line_appears_and_hits_who_said_it(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
         cluster.log("n4").write_text("snapshot 1 taken\n")  # before anybody waits for it
-        kill = MomentTriggeredNemesis(Kill(), "log:snapshot")
+        kill = EventTriggeredNemesis(KillNemesis(), "log:snapshot")
         killing = asyncio.create_task(kill.invoke(environment, Operation("start-kill", "one")))
         await asyncio.sleep(0.05)
         assert not killing.done()
@@ -308,7 +310,7 @@ def test_a_fault_comes_right_after_an_election_which_is_seen_to(tmp_path: Path) 
                 return next(leaders)
 
         environment = replace(environment, system=Electing())
-        told = await MomentTriggeredNemesis(Kill(), "election").invoke(
+        told = await EventTriggeredNemesis(KillNemesis(), "election").invoke(
             environment, Operation("start-kill", "leader")
         )
         assert (told["nodes"], told["moment"]) == (["n2"], "election")
@@ -337,11 +339,11 @@ def test_a_moment_that_does_not_come_is_told(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr("splitbrain.nemesis.moments.MOMENT_TIMEOUT_SECONDS", 0.02)
 
     async def work(cluster: Watched, environment: Environment) -> None:
-        told = await MomentTriggeredNemesis(Kill(), "log:rain").invoke(
+        told = await EventTriggeredNemesis(KillNemesis(), "log:rain").invoke(
             environment, Operation("start-kill", "one")
         )
         assert (told["note"], told["missed"]) == ("log:rain did not come within 0.02 s", True)
 
     on_cluster(tmp_path, work)
     with pytest.raises(NemesisError, match="no moment 'lunch'; there are election, action, and log:TEXT"):
-        MomentTriggeredNemesis(Kill(), "lunch")
+        EventTriggeredNemesis(KillNemesis(), "lunch")

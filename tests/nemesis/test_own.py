@@ -8,11 +8,11 @@ import pytest
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator.simulate import filter_invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import CAPABILITIES
-from splitbrain.nemesis import NemesisError, Timing
+from splitbrain.nemesis import FaultTiming, NemesisError
 from tests.support import sessions
 
 SUITE = Path(__file__).parents[2] / "harness" / "test_promises.py"
@@ -34,12 +34,12 @@ class FillDisk(Nemesis):
 """
 
 
-def package(names: str, timing: Timing) -> Package:
+def package(names: str, timing: FaultTiming) -> Package:
     return nemesis.build_package(names, capabilities=frozenset(CAPABILITIES), nodes=5, timing=timing, seed=1)
 
 
 def started(made: Package) -> list[tuple[float, str, object]]:
-    events = filter_invocations(perfect(gen.nemesis(made.generator)))
+    events = filter_invocations(simulate_successes(gen.nemesis(made.generator)))
     return [(event.time / 1e9, event.f, event.value) for event in events if event.f.startswith("start-")]
 
 
@@ -54,16 +54,16 @@ def started(made: Package) -> list[tuple[float, str, object]]:
     ],
 )
 def test_a_nemesis_hits_nobody_but_whom_it_is_told_to(names: str, hit: set[tuple[str, str]]) -> None:
-    assert {(f, value) for _, f, value in started(package(names, Timing(120.0)))} == hit
+    assert {(f, value) for _, f, value in started(package(names, FaultTiming(120.0)))} == hit
 
 
 def test_a_target_that_there_is_not_is_told_with_those_that_there_are() -> None:
     with pytest.raises(NemesisError, match=r"^kill: no target 'leaders'; there are leader, one, minority"):
-        package("kill:leaders", Timing(60.0))
+        package("kill:leaders", FaultTiming(60.0))
 
 
 def test_faults_come_in_the_interval_that_is_asked_for_whatever_the_system_needs() -> None:
-    schedule = started(package("kill", Timing(62.0, fault_seconds=20.0, interval=5.0)))
+    schedule = started(package("kill", FaultTiming(62.0, fault_seconds=20.0, interval=5.0)))
     assert len(schedule) == 12
     turns = [int((at - 2.0) / 5.0) for at, _, _ in schedule]
     assert turns == list(range(12)), "one in each"

@@ -17,7 +17,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.faults import values
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.memory import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
@@ -55,7 +55,7 @@ def test_what_the_world_cannot_do_is_refused_and_skipped_aloud_with_all() -> Non
 def test_what_no_system_can_survive_is_done_where_it_is_named_and_judged_for_safety_alone() -> None:
     broken = package("broken-disk,power")
     assert broken.safety_only and not package("disk,power").safety_only
-    schedule = filter_invocations(perfect(gen.nemesis(package("broken-disk").generator)))
+    schedule = filter_invocations(simulate_successes(gen.nemesis(package("broken-disk").generator)))
     conditions = {event.value[1] for event in schedule if event.f == "start-disk"}
     assert conditions <= {"full", "failing", "rotten", "misdirected", "read-only"} and conditions
     everything = package("all")
@@ -68,7 +68,7 @@ def test_packages_compose_and_keep_their_own_schedules() -> None:
     """A seed draws the same kills whether or not there are partitions too."""
 
     def kills(made: Package) -> list[tuple[int, str, Any]]:
-        events = filter_invocations(perfect(gen.nemesis(made.generator)))
+        events = filter_invocations(simulate_successes(gen.nemesis(made.generator)))
         return [(event.time, event.f, event.value) for event in events if "kill" in event.f]
 
     both = package("partition,kill")
@@ -80,7 +80,7 @@ def test_packages_compose_and_keep_their_own_schedules() -> None:
 def test_a_package_that_takes_nodes_out_after_the_heal_does_so_in_company_too() -> None:
     alone = replace(package("kill"), core=Operation("start-kill", "minority"))
     made = nemesis.compose([package("partition"), alone], name="both", skipped={})
-    events = filter_invocations(perfect(gen.nemesis(made.core)))
+    events = filter_invocations(simulate_successes(gen.nemesis(made.core)))
     assert [(event.f, event.value) for event in events] == [("start-kill", "minority")]
     assert nemesis.compose([package("partition")], name="one", skipped={}).core is None
 
@@ -88,12 +88,14 @@ def test_a_package_that_takes_nodes_out_after_the_heal_does_so_in_company_too() 
 def test_swarm_draws_only_what_the_world_can_do_and_always_something() -> None:
     for seed in range(300):
         made = nemesis.build_package(
-            "swarm", capabilities=Netns().capabilities, nodes=5, timing=nemesis.Timing(12.0), seed=seed
+            "swarm", capabilities=Netns().capabilities, nodes=5, timing=nemesis.FaultTiming(12.0), seed=seed
         )
         assert made.marks and not made.skipped
         assert made.core is None or "membership" not in {mark.name for mark in made.marks}
     with pytest.raises(NemesisError, match="swarm: the world cannot "):
-        nemesis.build_package("swarm", capabilities=frozenset(), nodes=5, timing=nemesis.Timing(12.0), seed=1)
+        nemesis.build_package(
+            "swarm", capabilities=frozenset(), nodes=5, timing=nemesis.FaultTiming(12.0), seed=1
+        )
 
 
 def test_it_is_said_who_cannot_do_it() -> None:
@@ -102,7 +104,11 @@ def test_it_is_said_who_cannot_do_it() -> None:
         NemesisError, match=r"power: the world cannot .*; membership: the system's adapter cannot "
     ):
         nemesis.build_package(
-            "power,membership", capabilities=frozenset({"kill"}), nodes=5, timing=nemesis.Timing(12.0), seed=1
+            "power,membership",
+            capabilities=frozenset({"kill"}),
+            nodes=5,
+            timing=nemesis.FaultTiming(12.0),
+            seed=1,
         )
 
 
@@ -115,13 +121,14 @@ def test_what_stands_alone_says_so_in_company(names: str) -> None:
 def test_the_final_generator_undoes_everything_whatever_the_order_of_names() -> None:
     for names in ("kill,partition,pause", "pause,kill,partition"):
         final = [
-            event.f for event in filter_invocations(perfect(gen.nemesis(package(names).final_generator)))
+            event.f
+            for event in filter_invocations(simulate_successes(gen.nemesis(package(names).final_generator)))
         ]
         assert final == ["stop-partition", "stop-pause", "stop-kill"]
 
 
 def test_none_does_nothing() -> None:
-    assert perfect(gen.nemesis(package("none").generator)) == []
+    assert simulate_successes(gen.nemesis(package("none").generator)) == []
 
 
 @pytest.mark.parametrize("target", [one for one in PARTITION_TARGETS if "datacenter" not in one])
@@ -201,7 +208,9 @@ def test_links_between_datacenters_are_slowed_and_stay_as_long_as_they_are(tmp_p
 def test_faults_of_datacenters_are_drawn_only_where_there_are_several() -> None:
     def targets(names: str, *more: str) -> set[Any]:
         made = package(names, ALL | {*more}, nodes=6)
-        return {str(event.value) for event in filter_invocations(perfect(gen.nemesis(made.generator)))}
+        return {
+            str(event.value) for event in filter_invocations(simulate_successes(gen.nemesis(made.generator)))
+        }
 
     for name in ("partition:datacenter", "kill:datacenter", "network:between"):
         assert targets(name, "datacenters")
@@ -316,8 +325,8 @@ def test_what_is_spelt_out_and_cannot_be_done_is_no_fault_that_was_done(
 
 
 def test_what_any_nemesis_does_can_be_written_into_a_scenario() -> None:
-    for factory in {**nemesis.registry(), **nemesis.list_unsurvivable_factories()}.values():
-        made = factory(5, nemesis.Timing(15.0), Random(1), ALL)
+    for factory in {**nemesis.registry(), **nemesis.list_unsurvivable_fault_factories()}.values():
+        made = factory(5, nemesis.FaultTiming(15.0), Random(1), ALL)
         assert made.nemesis.fs - {CHECK_OFFSETS} <= values.FAULTS
 
 
@@ -562,7 +571,7 @@ def test_what_keeps_a_world_from_a_fault_is_told_with_it() -> None:
             "clock",
             capabilities=frozenset({"kill"}),
             nodes=5,
-            timing=nemesis.Timing(15.0),
+            timing=nemesis.FaultTiming(15.0),
             seed=1,
             forbidden={"clock offset": "kernel.this is 3"},
         )
@@ -578,7 +587,7 @@ def test_a_setting_that_keeps_disks_whole_is_told_with_what_remains() -> None:
     capabilities = ALL - forbidden.keys()
 
     def told(names: str) -> Package:
-        timing = nemesis.Timing(15.0)
+        timing = nemesis.FaultTiming(15.0)
         return nemesis.build_package(
             names, capabilities=capabilities, nodes=5, timing=timing, seed=1, forbidden=forbidden
         )
@@ -630,7 +639,7 @@ def test_those_who_go_on_after_a_succession_have_few_in_common_with_those_who_we
 
 
 def test_a_default_run_has_time_for_a_whole_succession() -> None:
-    timing = nemesis.Timing(Register.time_limit, MemorySystem().fault_seconds(Options(NODES, 5)))
+    timing = nemesis.FaultTiming(Register.time_limit, MemorySystem().fault_seconds(Options(NODES, 5)))
     for seed in range(50):
         made = nemesis.build_package("partition", capabilities=ALL, nodes=5, timing=timing, seed=seed)
         targets = [event.value for event in starts(made)]

@@ -15,7 +15,7 @@ from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.nemesis.schedule import (
     LEADER,
     NEXT_LEADER,
-    Timing,
+    FaultTiming,
     schedule_faults,
     schedule_faults_on_new_leaders,
     vary_timing,
@@ -26,7 +26,7 @@ SECOND = 1_000_000_000
 
 
 def drawn(time_limit: float, seed: int) -> list[Operation]:
-    return schedule_faults("kill", TARGETS, Timing(time_limit), Random(seed))
+    return schedule_faults("kill", TARGETS, FaultTiming(time_limit), Random(seed))
 
 
 def time_of(operation: Operation) -> int:
@@ -73,7 +73,7 @@ def test_every_target_comes_once_before_any_comes_again(seed: int) -> None:
 def test_kinds_that_take_turns_never_overlap_and_each_lasts_as_long_as_it_should(
     time_limit: float, kinds: int, interval: float, seed: int
 ) -> None:
-    timing = Timing(time_limit, fault_seconds=4.0, interval=interval)
+    timing = FaultTiming(time_limit, fault_seconds=4.0, interval=interval)
     spans: list[tuple[int, int]] = []
     for number in range(kinds):
         schedule = schedule_faults(
@@ -88,7 +88,7 @@ def test_kinds_that_take_turns_never_overlap_and_each_lasts_as_long_as_it_should
 
 def test_each_of_several_kinds_has_long_faults_and_brief_ones() -> None:
     for number in range(2):
-        timing = Timing(120.0, fault_seconds=3.0, long_fault_seconds=10.0, turn=(number, 2))
+        timing = FaultTiming(120.0, fault_seconds=3.0, long_fault_seconds=10.0, turn=(number, 2))
         schedule = schedule_faults("kill", TARGETS, timing, Random(1))
         lasting = [
             time_of(stop) - time_of(start) for start, stop in zip(schedule[::2], schedule[1::2], strict=True)
@@ -102,7 +102,7 @@ def test_a_seed_decides_the_schedule() -> None:
 
 @given(seed=st.integers(0, 2**32))
 def test_a_system_can_need_longer_faults_and_there_is_still_quiet_between_them(seed: int) -> None:
-    schedule = schedule_faults("kill", TARGETS, Timing(36.0, fault_seconds=13.7), Random(seed))
+    schedule = schedule_faults("kill", TARGETS, FaultTiming(36.0, fault_seconds=13.7), Random(seed))
     times = [time_of(operation) / SECOND for operation in schedule]
     assert len(times) == 4
     assert all(stop - start > 13.699 for start, stop in zip(times[::2], times[1::2], strict=True))
@@ -112,7 +112,7 @@ def test_a_system_can_need_longer_faults_and_there_is_still_quiet_between_them(s
 @given(turns=st.integers(2, 6), seed=st.integers(0, 2**32))
 def test_a_workload_can_have_one_fault_in_two_longer_and_the_last_is_brief(turns: int, seed: int) -> None:
     schedule = schedule_faults(
-        "kill", TARGETS, Timing(2.0 + 25.0 * turns, long_fault_seconds=19.0), Random(seed)
+        "kill", TARGETS, FaultTiming(2.0 + 25.0 * turns, long_fault_seconds=19.0), Random(seed)
     )
     times = [time_of(operation) / SECOND for operation in schedule]
     lasted = [stop - start for start, stop in zip(times[::2], times[1::2], strict=True)]
@@ -123,7 +123,9 @@ def test_a_workload_can_have_one_fault_in_two_longer_and_the_last_is_brief(turns
 
 @given(time_limit=st.floats(5.0, 40.0), seed=st.integers(0, 2**32))
 def test_in_a_run_too_short_for_that_the_last_is_still_the_brief_one(time_limit: float, seed: int) -> None:
-    schedule = schedule_faults("kill", TARGETS, Timing(time_limit, long_fault_seconds=19.0), Random(seed))
+    schedule = schedule_faults(
+        "kill", TARGETS, FaultTiming(time_limit, long_fault_seconds=19.0), Random(seed)
+    )
     first, first_stop, last, last_stop = (time_of(operation) / SECOND for operation in schedule)
     assert last_stop - last < first_stop - first
 
@@ -132,7 +134,9 @@ def test_in_a_run_too_short_for_that_the_last_is_still_the_brief_one(time_limit:
 def test_short_reigns_hit_leaders_only_and_each_sooner_than_the_next_can_be_elected(
     time_limit: float, seed: int
 ) -> None:
-    schedule = schedule_faults_on_new_leaders("kill", Timing(time_limit), Random(seed), starts_again=True)
+    schedule = schedule_faults_on_new_leaders(
+        "kill", FaultTiming(time_limit), Random(seed), starts_again=True
+    )
     assert [operation.value for operation in schedule[::2]] == [LEADER, *[NEXT_LEADER] * (len(schedule) // 2)]
     assert {operation.f for operation in schedule[1::2]} == {"stop-kill"}, "each starts again"
     times = [time_of(operation) / SECOND for operation in schedule]
@@ -141,9 +145,9 @@ def test_short_reigns_hit_leaders_only_and_each_sooner_than_the_next_can_be_elec
 
 
 def test_reigns_are_short_in_one_of_four_and_never_where_faults_must_last() -> None:
-    short = sum(vary_timing(Timing(15.0), Random(seed)).short_reigns for seed in range(1000))
+    short = sum(vary_timing(FaultTiming(15.0), Random(seed)).short_reigns for seed in range(1000))
     assert 200 < short < 300
-    lasting = Timing(15.0, long_fault_seconds=5.0)
+    lasting = FaultTiming(15.0, long_fault_seconds=5.0)
     assert not any(vary_timing(lasting, Random(seed)).short_reigns for seed in range(100))
 
 
@@ -151,7 +155,8 @@ def test_reigns_are_short_in_one_of_four_and_never_where_faults_must_last() -> N
 def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_between_them(seed: int) -> None:
     seconds = Proconsul().fault_seconds(Options(("n1",), 1))
     times = [
-        time_of(one) / SECOND for one in schedule_faults("kill", TARGETS, Timing(12.0, seconds), Random(seed))
+        time_of(one) / SECOND
+        for one in schedule_faults("kill", TARGETS, FaultTiming(12.0, seconds), Random(seed))
     ]
     assert len(times) == 4
     assert all(stop - start > 3.999 for start, stop in zip(times[::2], times[1::2], strict=True))
@@ -160,7 +165,7 @@ def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_bet
 
 @given(seed=st.integers(0, 2**32))
 def test_faults_with_a_duration_are_that_short_whatever_the_system_needs(seed: int) -> None:
-    timing = Timing(22.0, fault_seconds=6.0, interval=1.0, duration=0.2, turn=(1, 2))
+    timing = FaultTiming(22.0, fault_seconds=6.0, interval=1.0, duration=0.2, turn=(1, 2))
     times = [
         time_of(operation) / SECOND for operation in schedule_faults("kill", TARGETS, timing, Random(seed))
     ]

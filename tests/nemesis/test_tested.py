@@ -12,7 +12,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.faults.timeline import faults, list_cluster_conditions, list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.simulation.scenario import simulate, simulate_seed
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.network import Network
@@ -21,7 +21,7 @@ from tests.support.fault_histories import ALONE, CUT, HEAL, judge
 
 def record(nemesis, seed=1, workload="register", nodes=3, **fields):
     fields = {"servers": nodes, "rate": 10.0, "time_limit": 6.0, **fields}
-    return Plan(workloads=(workload,), nemesis=nemesis, nodes=nodes, **fields).record(workload, seed)
+    return SweepPlan(workloads=(workload,), nemesis=nemesis, nodes=nodes, **fields).record(workload, seed)
 
 
 def run(nemesis, **fields):

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.acl.config import AclConfig, Secrets
+from splitbrain.impl.acl.config import AclConfig, AgentTokenSecrets
 from splitbrain.impl.features import kv
-from splitbrain.impl.features.acl.changes import Link
+from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
 from splitbrain.impl.features.acl.leader_requests import (
     SetPolicy,
     SetToken,
@@ -23,7 +23,10 @@ SECRET = "22222222-2222-4222-8222-222222222222"
 ACCESSOR = "33333333-3333-4333-8333-333333333333"
 POLICY = "44444444-4444-4444-8444-444444444444"
 DENY = AclConfig(
-    enabled=True, default_allows=False, tokens=Secrets(initial_management=ROOT, agent=ROOT), token_ttl_ns=1
+    enabled=True,
+    default_allows=False,
+    tokens=AgentTokenSecrets(initial_management=ROOT, agent=ROOT),
+    token_ttl_ns=1,
 )
 
 
@@ -53,4 +56,4 @@ async def ready(cluster: Cluster, eventually: Callable[..., Any]) -> None:
 
 async def make_token(node: Node, rules: str, **settings: Any) -> None:
     await ask(node, SetPolicy(Policy(POLICY, "some", rules=rules), is_new=True))
-    await ask(node, SetToken(Token(ACCESSOR, SECRET), (Link(POLICY),), is_new=True, **settings))
+    await ask(node, SetToken(Token(ACCESSOR, SECRET), (PolicyOrRoleLink(POLICY),), is_new=True, **settings))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from splitbrain.impl.tls.certificates import Pair, make_authority, make_certificate
+from splitbrain.impl.tls.certificates import Pair, make_certificate, make_certificate_authority
 from splitbrain.impl.tls.settings import ProtocolConfig, TlsConfig
 
 
@@ -15,7 +15,7 @@ class Authority:
     def __init__(self, directory: Path, name: str) -> None:
         self._directory = directory / name
         self._directory.mkdir()
-        self._pair: Pair = make_authority(name, 10)
+        self._pair: Pair = make_certificate_authority(name, 10)
         self.file = str(self._directory / "ca.pem")
         Path(self.file).write_bytes(self._pair[0])
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator.simulate import filter_invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory as MemorySystem
@@ -24,7 +24,7 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 
 def package(names: str, capabilities: frozenset[str] = ALL, nodes: int = 5, seconds: float = 15.0) -> Package:
     return nemesis.build_package(
-        names, capabilities=capabilities, nodes=nodes, timing=nemesis.Timing(seconds), seed=1
+        names, capabilities=capabilities, nodes=nodes, timing=nemesis.FaultTiming(seconds), seed=1
     )
 
 
@@ -76,5 +76,5 @@ def on_cluster(
 
 def starts(made: Package) -> list[Op]:
     """The orders by which a package's faults begin."""
-    events = filter_invocations(perfect(gen.nemesis(made.generator)))
+    events = filter_invocations(simulate_successes(gen.nemesis(made.generator)))
     return [event for event in events if event.f.startswith("start-")]

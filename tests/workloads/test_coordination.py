@@ -10,7 +10,7 @@ import pytest
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.consul import Consul
 from splitbrain.harness.systems.consul_client import ConsulKV
 from splitbrain.harness.systems.proconsul import Proconsul
@@ -24,7 +24,7 @@ from splitbrain.impl.state import Store
 
 def run(workload: str, time_limit: float, nodes: int = 3, seed: int = 1, **plan: Any) -> SimulatedRun:
     plan = {"nemesis": "partition", "time_limit": time_limit, "nodes": nodes, "servers": nodes, **plan}
-    return simulate_seed(Plan(workloads=(workload,), **plan).record(workload, seed))
+    return simulate_seed(SweepPlan(workloads=(workload,), **plan).record(workload, seed))
 
 
 def first_failure(workload: str, time_limit: float, nodes: int = 3, **plan: Any) -> SimulatedRun:

@@ -3,13 +3,15 @@
 from collections import defaultdict
 
 from splitbrain.harness.generator import clients
-from splitbrain.harness.generator.simulate import filter_invocations, quick
+from splitbrain.harness.generator.simulate import filter_invocations, simulate_instant_successes
 from splitbrain.workloads.inserts import KEYS_AT_A_TIME, WRITES_PER_KEY, Inserts
 
 
 def test_every_client_writes_and_each_key_gets_a_few_unique_elements():
     elements, writers = defaultdict(list), set()
-    for operation in filter_invocations(quick(clients(Inserts().generator(None)), concurrency=4, limit=2000)):
+    for operation in filter_invocations(
+        simulate_instant_successes(clients(Inserts().generator(None)), concurrency=4, limit=2000)
+    ):
         for f, key, element in operation.value:
             if f == "append":
                 elements[key].append(element)

@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
 from splitbrain.workloads.lock import USES_MAX, LockClient, LockGenerator, Mutex
@@ -50,7 +50,7 @@ def test_who_has_a_lock_uses_it_and_frees_it() -> None:
 
 
 def run() -> SimulatedRun:
-    plan = Plan(workloads=("lock",), nemesis="partition", nodes=3, servers=3, rate=20.0, time_limit=8.0)
+    plan = SweepPlan(workloads=("lock",), nemesis="partition", nodes=3, servers=3, rate=20.0, time_limit=8.0)
     return simulate_seed(plan.record("lock", 1))
 
 

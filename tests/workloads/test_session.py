@@ -8,12 +8,16 @@ from typing import Any
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, imperfect, perfect
+from splitbrain.harness.generator.simulate import (
+    filter_invocations,
+    simulate_mixed_outcomes,
+    simulate_successes,
+)
 from splitbrain.harness.history import Op, Versioned
 from splitbrain.workloads.session import KEYS, Session, SessionClient, SessionGenerator
 
 
-def events(count: int, simulated: Any = perfect) -> list[Op]:
+def events(count: int, simulated: Any = simulate_successes) -> list[Op]:
     found: list[Op] = simulated(gen.clients(gen.limit(count, SessionGenerator())), concurrency=4)
     return found
 
@@ -39,12 +43,14 @@ def test_values_are_unique_and_the_keys_are_few() -> None:
 
 
 def test_it_goes_on_when_operations_fail_and_clients_crash() -> None:
-    assert len(filter_invocations(events(500, imperfect))) == 500
+    assert len(filter_invocations(events(500, simulate_mixed_outcomes))) == 500
 
 
 def test_at_the_end_every_session_does_what_each_guarantee_is_about() -> None:
     test: Any = SimpleNamespace(final_threads=4)
-    begun = filter_invocations(perfect(gen.clients(Session().final_generator(test)), concurrency=4))
+    begun = filter_invocations(
+        simulate_successes(gen.clients(Session().final_generator(test)), concurrency=4)
+    )
     values = [op.value for op in begun if op.f == "write"]
     assert len(values) == len(set(values)) == 8 and max(values) < 0
     by_process: dict[Any, list[Op]] = {}

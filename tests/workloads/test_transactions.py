@@ -11,7 +11,12 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import filter_invocations, imperfect, perfect, simulate
+from splitbrain.harness.generator.simulate import (
+    filter_invocations,
+    simulate,
+    simulate_mixed_outcomes,
+    simulate_successes,
+)
 from splitbrain.harness.history import Op, OpType, Versioned
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -22,14 +27,14 @@ from splitbrain.workloads._transactions import (
     LENGTH_MAX,
     WRITES_PER_KEY,
     TransactionClient,
-    consistency_models,
     create_transaction_generator,
+    get_consistency_models,
 )
 
 CONCURRENCY = 6
 
 
-def events(count: int, simulated: Any = perfect, write: Any = "append") -> list[Op]:
+def events(count: int, simulated: Any = simulate_successes, write: Any = "append") -> list[Op]:
     found: list[Op] = simulated(
         gen.clients(gen.limit(count, create_transaction_generator(write))), concurrency=CONCURRENCY
     )
@@ -84,7 +89,7 @@ def test_keys_with_data_are_read_after_an_outage_so_that_their_loss_can_be_seen(
 
 
 def test_it_goes_on_when_transactions_fail_and_clients_crash() -> None:
-    assert len(filter_invocations(events(500, imperfect))) == 500
+    assert len(filter_invocations(events(500, simulate_mixed_outcomes))) == 500
 
 
 class Store:
@@ -156,4 +161,4 @@ def test_a_transaction_whose_reading_broke_has_not_happened() -> None:
 )
 def test_only_consistent_reads_owe_real_time(reads: Any, owed: str) -> None:
     promises = Proconsul().promises(Options(nodes=("n1",), servers=1, reads=reads))
-    assert consistency_models(promises["append"]) == (owed,)
+    assert get_consistency_models(promises["append"]) == (owed,)

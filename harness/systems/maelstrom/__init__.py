@@ -32,8 +32,8 @@ ELECTION_SECONDS = 5.0
 
 
 class Maelstrom(System):
-    """A cluster that runs one program on each node. It implements `ReportsProtocolSteps` and
-    `RejectsProbes`."""
+    """A cluster that runs one program on each node. It implements `ProtocolTraceSource` and
+    `MayRejectReadinessProbes`."""
 
     name = "maelstrom"
     settings = Settings.__struct_fields__

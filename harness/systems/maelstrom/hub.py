@@ -17,8 +17,13 @@ import msgspec
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom import relay
-from splitbrain.harness.systems.maelstrom.journal import Clock, Journal, Moment, Report
-from splitbrain.harness.systems.maelstrom.services import SERVICES, Services
+from splitbrain.harness.systems.maelstrom.journal import (
+    MessageJournal,
+    MessageNotification,
+    Moment,
+    RelayClock,
+)
+from splitbrain.harness.systems.maelstrom.services import SERVICES, BuiltInServices
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 
@@ -42,7 +47,7 @@ class _ProcessState:
     has_topology: bool = False
     unmatched: str = ""
     """The last message to a client that had no `in_reply_to`."""
-    clock: Clock = field(default_factory=Clock)
+    clock: RelayClock = field(default_factory=RelayClock)
 
 
 class Hub:
@@ -54,11 +59,11 @@ class Hub:
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.cluster, self.settings = cluster, settings
         self.names = settings.map_node_ids(cluster.nodes)
-        self.journal = Journal()
+        self.journal = MessageJournal()
         self.clients = (f"c{number}" for number in itertools.count(1))
         self._nodes = {name: node for node, name in self.names.items()}
-        self._services = Services()
-        self._clock = Clock(0.0)
+        self._services = BuiltInServices()
+        self._clock = RelayClock(0.0)
         self._ids = itertools.count(1)
         self._processes = {node: _ProcessState() for node in cluster.nodes}
         self._attending: dict[str, asyncio.Task[None]] = {}
@@ -139,7 +144,9 @@ class Hub:
         try:
             with closing(writer):
                 while (line := await reader.readline()).endswith(b"\n"):
-                    self._handle_relay_report(node, process, msgspec.convert(json.loads(line), Report))
+                    self._handle_relay_report(
+                        node, process, msgspec.convert(json.loads(line), MessageNotification)
+                    )
         finally:
             process.writer = None
             initializing.cancel()
@@ -199,7 +206,7 @@ class Hub:
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
-    def _handle_relay_report(self, node: str, process: _ProcessState, report: Report) -> None:
+    def _handle_relay_report(self, node: str, process: _ProcessState, report: MessageNotification) -> None:
         if report.mistake:
             self.fail_all_requests(f"{node} printed {report.mistake}")
             return

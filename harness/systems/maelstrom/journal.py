@@ -17,7 +17,7 @@ MESSAGES_MAX = 200_000
 """The most messages that are kept. Later ones are only counted."""
 
 
-class Report(msgspec.Struct):
+class MessageNotification(msgspec.Struct):
     """A notification from a node's relay to the hub that the node has sent or received a message.
 
     `to` is the destination of a sent message, and None for a received one.
@@ -34,7 +34,7 @@ class Report(msgspec.Struct):
 
 
 @dataclass(slots=True)
-class Clock:
+class RelayClock:
     """A relay's clock. `offset` is the number of seconds by which the hub's clock is ahead of it."""
 
     offset: float = math.inf
@@ -50,10 +50,10 @@ class Clock:
         return self, at
 
 
-Moment = tuple[Clock, float]
+Moment = tuple[RelayClock, float]
 
 
-class Journal:
+class MessageJournal:
     """A record of when each message of a run was sent and delivered.
 
     Each relay reports separately, so a message's delivery may be recorded before its sending.
@@ -82,7 +82,7 @@ class Journal:
 
     def list_message_records(self) -> list[dict[str, Any]]:
         """Return the recorded messages in time order, for the report. Each is a dict with the fields of
-        `protocol.Step`."""
+        `protocol.ProtocolEvent`."""
         steps = sorted(self._iter_message_records(), key=lambda step: step["at"])
         if steps:
             steps[0]["left_out"] = self._left_out

@@ -9,7 +9,7 @@ JSON each. Outside the program every message has an id: `ID SPACE JSON`.
   message has a short TCP connection of its own.
 - The hub (`hub.py`) connects once. It sends the messages of clients and services, and an empty line when the
   program is initialized. Messages of other nodes wait for that line.
-- The relay reports to the hub every message that the program writes or gets (`journal.Report`).
+- The relay reports to the hub every message that the program writes or gets (`journal.MessageNotification`).
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class _OutputLimitExceeded(Exception):
     """
 
 
-class Relay:
+class NodeMessageProxy:
     """A wrapper around one node's program. It carries messages between the network and its stdin and
     stdout."""
 
@@ -265,7 +265,7 @@ async def _main(settings: dict[str, Any], command: list[str]) -> int:
         )
         return 1
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, program.terminate)
-    await Relay(settings["node"], settings["addresses"], program).run()
+    await NodeMessageProxy(settings["node"], settings["addresses"], program).run()
     return await program.wait()
 
 

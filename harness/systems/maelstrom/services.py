@@ -37,7 +37,7 @@ class DefiniteErrorCode(IntEnum):
     TXN_CONFLICT = 30
 
 
-class Services:
+class BuiltInServices:
     """Maelstrom's built-in services, which any node can call: three key-value stores and a timestamp
     oracle."""
 

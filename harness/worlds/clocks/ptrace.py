@@ -187,7 +187,7 @@ def await_stop(thread: int) -> int | None:
         time.sleep(0)
 
 
-def run(thread: int, *, step: bool) -> None:
+def resume_until_next_stop(thread: int, *, step: bool) -> None:
     """Let a stopped thread run, and wait until it stops again.
 
     It executes one instruction if `step` is true, and otherwise runs to a breakpoint. Raises

@@ -220,7 +220,7 @@ def patch(process: int, skew: Skew, since_ns: int) -> None:
                 if _is_at_unsafe_instruction(thread, process):
                     with ptrace.block_signals(thread, signal.SIGTRAP):
                         while _is_at_unsafe_instruction(thread, process):
-                            ptrace.run(thread, step=True)
+                            ptrace.resume_until_next_stop(thread, step=True)
             write_patch(process, threads[0], skew, since_ns)
     except PermissionError as error:
         raise _make_ptrace_denied_error(error) from error
@@ -298,7 +298,7 @@ def read_time(process: int) -> tuple[int, int]:
                 process, {RIP: base + layout.places["__vdso_clock_gettime"], RDI: 0, RSI: page, RSP: top}
             )
             before_ns = time.time_ns()
-            ptrace.run(process, step=False)
+            ptrace.resume_until_next_stop(process, step=False)
             after_ns = time.time_ns()
             seconds, nanoseconds = struct.unpack("<2q", ptrace.read(process, page, 16))
             _inject_syscall(process, _MUNMAP, page, _PAGE_BYTES)
@@ -311,7 +311,7 @@ def read_time(process: int) -> tuple[int, int]:
 def _inject_syscall(thread: int, number: int, *arguments: int) -> int:
     where = dict(zip((RDI, RSI, RDX, R10, R8, R9), arguments, strict=False))
     _update_registers(thread, {RIP: _find_vdso(thread) + _read_layout().syscall, RAX: number, **where})
-    ptrace.run(thread, step=True)
+    ptrace.resume_until_next_stop(thread, step=True)
     return ptrace.get_registers(thread)[RAX]
 
 

@@ -155,7 +155,7 @@ class Bridge:
                 netem.remove_queues(self._handle)
             return {}
         there = {name for _, name in socket.if_nameindex()}  # a port disappears with its node's network
-        queues = netem.Queues(self._handle)
+        queues = netem.NetemQueues(self._handle)
         chosen = {
             (port, end, shape["protocol"]): queues.add(end, shape, port)
             for shape, links in shapes

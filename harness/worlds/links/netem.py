@@ -49,7 +49,7 @@ def why_unavailable() -> str | None:
 
 def is_supported_on(interface: str) -> bool:
     """Return whether a netem queue can be installed on the interface."""
-    queues = Queues(make_qdisc_handle("try"))
+    queues = NetemQueues(make_qdisc_handle("try"))
     queues.add(interface, {"latency_ms": 1.0}, "")
     try:
         queues.install()
@@ -72,7 +72,7 @@ def get_default_class_id(handle: str) -> str:
     return f"{handle}:1"
 
 
-class Queues:
+class NetemQueues:
     """A set of netem queues for one or more interfaces, built with `add` and then installed with
     `install`."""
 

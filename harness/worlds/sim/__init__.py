@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
-from splitbrain.harness.worlds.sim.departures import Departure, Departures
+from splitbrain.harness.worlds.sim.departures import EventFault, EventFaultDecider
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.output import route_output
 from splitbrain.harness.worlds.sim.watchdog import detect_endless_callbacks
@@ -39,7 +39,7 @@ class Sim:
     foreign = False
 
     def __init__(
-        self, departures: Mapping[tuple[str, int], Departure] | None = None, *, tells: bool = True
+        self, departures: Mapping[tuple[str, int], EventFault] | None = None, *, tells: bool = True
     ) -> None:
         """Create the simulated world.
 
@@ -72,6 +72,6 @@ class Sim:
         if self.loop is None:
             raise SetupError("a sim cluster lives on the sim world's own event loop: use `Sim.run`")
         self.cluster = SimCluster(
-            self.loop, nodes, directory, seed, Departures(seed, self._departures), self._tells
+            self.loop, nodes, directory, seed, EventFaultDecider(seed, self._departures), self._tells
         )
         return self.cluster

@@ -41,10 +41,10 @@ from splitbrain.harness.worlds import (
 )
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import Clock
-from splitbrain.harness.worlds.sim.departures import Departures
+from splitbrain.harness.worlds.sim.departures import EventFaultDecider
 from splitbrain.harness.worlds.sim.disk import Disk
 from splitbrain.harness.worlds.sim.hosts import Host
-from splitbrain.harness.worlds.sim.ledger import Ledger, LedgerReporter
+from splitbrain.harness.worlds.sim.ledger import WriteReporter, WriteTracker
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.output import LogFile, LogWriter
@@ -90,7 +90,7 @@ class SimCluster:
         nodes: Sequence[str],
         directory: Path,
         seed: int,
-        departures: Departures,
+        departures: EventFaultDecider,
         tells: bool,
     ) -> None:
         """Create the simulated nodes.
@@ -460,8 +460,8 @@ class SimCluster:
             watch = self.watches[kind] = make()
             if self._tells and isinstance(watch, StepRecorder):
                 watch.start_trace(self._loop.time)
-            if isinstance(watch, LedgerReporter):
-                watch.report_to(Ledger(self._report_violation_soon))
+            if isinstance(watch, WriteReporter):
+                watch.report_to(WriteTracker(self._report_violation_soon))
         return self.watches[kind]
 
     def _make_invariant_callback(self, node: str, watch: Watch) -> Callable[[], None]:

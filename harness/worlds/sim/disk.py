@@ -32,7 +32,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from splitbrain.harness.worlds import ORDINARY, CrashStep, DiskCondition, Shape
-from splitbrain.harness.worlds.sim.departures import Departures
+from splitbrain.harness.worlds.sim.departures import EventFaultDecider
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
 from splitbrain.harness.worlds.sim.randomness import RandomStream
@@ -100,7 +100,7 @@ class Disk:
     """One node's simulated disk, which outlives the node's processes. A process accesses it through
     `make_process_view`."""
 
-    def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
+    def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: EventFaultDecider) -> None:
         self.condition: DiskCondition = "ordinary"
         self.on_step: Callable[[CrashStep, str, bytes], None] | None = None
         """A callback for each step of a sync or replace, with the file's name and the bytes being

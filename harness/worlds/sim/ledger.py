@@ -31,10 +31,11 @@ INVARIANT = "Failed Operations Have No Effect"
 
 
 @runtime_checkable
-class LedgerReporter(Protocol):
-    """An invariant checker (`Watch`) that can also report requested and applied writes to a `Ledger`."""
+class WriteReporter(Protocol):
+    """An invariant checker (`Watch`) that can also report requested and applied writes to a
+    `WriteTracker`."""
 
-    def report_to(self, ledger: Ledger) -> None:
+    def report_to(self, ledger: WriteTracker) -> None:
         """Start reporting to `ledger` the write requests that processes receive, and the writes they apply.
 
         This affects only the processes that start after this call.
@@ -56,7 +57,7 @@ class _ChangeRecord:
     """The description of each effect, as it was first seen."""
 
 
-class Ledger:
+class WriteTracker:
     """A record of the writes that were requested and applied in a simulated cluster.
 
     It reports a violation if an operation that was recorded as `fail` took effect.

@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
-from splitbrain.harness.worlds.sim.departures import Departures
+from splitbrain.harness.worlds.sim.departures import EventFaultDecider
 from splitbrain.harness.worlds.sim.endpoints import make_no_route_error, make_unknown_host_error
 from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, OneWayLink
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
@@ -58,7 +58,7 @@ lost."""
 class Network:
     """The simulated network: all hosts, the links between them, and the faults on those links."""
 
-    def __init__(self, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
+    def __init__(self, loop: SimulatedLoop, seed: int, departures: EventFaultDecider) -> None:
         self.loop = loop
         self.departures = departures
         self.hosts: dict[str, Host] = {}

@@ -26,7 +26,7 @@ have a method
     def watch() -> Watch: ...
 
 which is called once for all programs of that type in a cluster. The `Watch` checks invariants after every
-step of their processes. If it is a `ledger.LedgerReporter`, failed operations are also checked for effects.
+step of their processes. If it is a `ledger.WriteReporter`, failed operations are also checked for effects.
 
 `ports` has the attributes of `Ports`. The program uses asyncio for everything else.
 
@@ -119,7 +119,7 @@ class StepRecorder(Protocol):
         ...
 
     def get_trace(self) -> Sequence[Mapping[str, Any]]:
-        """Return the recorded steps, each with the fields of `harness.store.protocol_trace.Step`."""
+        """Return the recorded steps, each with the fields of `harness.store.protocol_trace.ProtocolEvent`."""
         ...
 
 

@@ -60,7 +60,7 @@ class _HeldPacket(NamedTuple):
     """The contents to send as a duplicate, or None if this releases the original."""
 
 
-class Queues:
+class NfqueueShaper:
     """An injector that delays, drops or duplicates outgoing packets, using netfilter queues.
 
     It works only as long as this process lives.

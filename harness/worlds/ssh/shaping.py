@@ -63,7 +63,7 @@ class Shaper:
         """Create a shaper that never affects traffic on the SSH `ports`."""
         self._ports = ports
         self._has_netem = not why_unavailable()
-        self._queues: nfqueue.Queues | None = None
+        self._queues: nfqueue.NfqueueShaper | None = None
 
     def shape(self, shapes: Shapes) -> None:
         """Delay, drop or otherwise impair outgoing packets as `shapes` specifies.
@@ -72,7 +72,7 @@ class Shaper:
         """
         by_netem = self._has_netem and self._try_shaping_with_netem(shapes)
         if self._queues is None and not by_netem:
-            self._queues = nfqueue.Queues(self._ports)
+            self._queues = nfqueue.NfqueueShaper(self._ports)
         if self._queues is not None:
             self._queues.shape([] if by_netem else shapes)
 
@@ -81,7 +81,7 @@ class Shaper:
 
         netem does not support every combination of impairments.
         """
-        queues, chosen = netem.Queues(_HANDLE), []
+        queues, chosen = netem.NetemQueues(_HANDLE), []
         for shape, addresses in ((shape, one) for shape, receivers in shapes for one in receivers):
             reached = {address: interface for address in addresses if (interface := _find_interface(address))}
             if not reached:

@@ -16,7 +16,7 @@ def main(control: io.FileIO, arguments: None) -> None:
         try:
             watchdog.lock_homes_directory()
         except OSError as error:
-            raise watchdog.Refused(str(error)) from None
+            raise watchdog.HostUnavailableError(str(error)) from None
     runs = firewall.list_runs()
     for run in runs:
         node.heal(run)

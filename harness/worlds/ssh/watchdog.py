@@ -66,7 +66,7 @@ _TAKE_OVER_SECONDS = 45.0
 """How long to wait for an abandoned run to clean up, which includes deleting its system's data."""
 
 
-class Refused(SystemExit):
+class HostUnavailableError(SystemExit):
     """An error raised when the run cannot use this host. The message says why."""
 
 
@@ -96,10 +96,10 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
     """
     try:
         if order["again"] and not os.path.exists(_LOCK):
-            raise Refused("the host has rebooted")
+            raise HostUnavailableError("the host has rebooted")
         greeting = {} if order["again"] else _start_watchdog(order)
         watchdog = _connect_to_watchdog(order["run"])
-    except (Refused, OSError) as error:
+    except (HostUnavailableError, OSError) as error:
         _send_json({"error": str(error)})
         return
     exit_with_watchdog()
@@ -138,7 +138,7 @@ def _connect_to_watchdog(run: str) -> socket.socket:
     except OSError:
         answer = b""
     if answer != _WELCOME:
-        raise Refused("the run has ended there: the harness's heartbeats stopped")
+        raise HostUnavailableError("the run has ended there: the harness's heartbeats stopped")
     return sock
 
 
@@ -166,7 +166,7 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
     with os.fdopen(read) as output:
         failure = output.read()
     if failure:
-        raise Refused(failure)
+        raise HostUnavailableError(failure)
     return _open_test_port_and_describe_host(order["own clock"])
 
 
@@ -188,7 +188,7 @@ def acquire_host_lock(run: str) -> int:
             _request_host_release(run)
         os.close(lock)
         time.sleep(0.05)
-    raise Refused(f"the previous run does not end: see {RUN_DIRECTORY}/log there")
+    raise HostUnavailableError(f"the previous run does not end: see {RUN_DIRECTORY}/log there")
 
 
 def _request_host_release(run: str) -> None:
@@ -204,9 +204,9 @@ def _request_host_release(run: str) -> None:
         except OSError:
             return  # it is starting or exiting
     if answer == _SAME:
-        raise Refused("it is the same host as another node's")
+        raise HostUnavailableError("it is the same host as another node's")
     if answer == _BUSY:
-        raise Refused("another run has it: wait for its end")
+        raise HostUnavailableError("another run has it: wait for its end")
 
 
 def _open_test_port_and_describe_host(own_clock: bool) -> dict[str, Any]:

@@ -62,8 +62,8 @@ async def _bootstrap_acls(exchange: Exchange) -> Response:
     given = BootstrapBody()
     if exchange.get_content_length():
         given = await _decode_request_body(exchange, BootstrapBody, "Request")
-    new_id = exchange.agent.new_id
-    order = leader_requests.BootstrapTokens(new_id(), given.bootstrap_secret or new_id())
+    new_id = exchange.agent.generate_uuid
+    order = leader_requests.BootstrapAcls(new_id(), given.bootstrap_secret or new_id())
     try:
         made = (await exchange.request(order, at_once=True)).result
     except RequestFailed as error:
@@ -86,7 +86,7 @@ async def _list_tokens(exchange: Exchange) -> Response:
 async def _create_token(exchange: Exchange) -> Response:
     given = await _decode_request_body(exchange, TokenBody, "Token")
     return await _create_or_update_token(
-        exchange, given, given.accessor_id or exchange.agent.new_id(), is_new=True
+        exchange, given, given.accessor_id or exchange.agent.generate_uuid(), is_new=True
     )
 
 
@@ -97,7 +97,7 @@ async def _create_or_update_token(
         raise RequestFailed("AuthMethod field is disallowed outside of login")
     if given.secret_id == HIDDEN:
         raise RequestFailed("Changing a token's SecretID is not permitted")
-    secret = given.secret_id or (exchange.agent.new_id() if is_new else "")
+    secret = given.secret_id or (exchange.agent.generate_uuid() if is_new else "")
     token = given.to_row(accessor, secret)
     order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
     return exchange.respond_with_json(token_to_json((await exchange.request(order, at_once=True)).result))
@@ -112,7 +112,7 @@ async def _handle_token_request(exchange: Exchange) -> Response:
         if given.accessor_id not in ("", accessor):
             raise HttpError(400, "Token Accessor ID in URL and payload do not match")
         return await _create_or_update_token(
-            exchange, given, accessor or exchange.agent.new_id(), is_new=not accessor
+            exchange, given, accessor or exchange.agent.generate_uuid(), is_new=not accessor
         )
     if not accessor:
         raise HttpError(400, "Missing token AccessorID")
@@ -133,7 +133,7 @@ def _raise_token_not_found() -> NoReturn:
 
 async def _clone_token(exchange: Exchange, accessor: str) -> Response:
     given = await _decode_request_body(exchange, TokenBody, "Token")
-    new_id = exchange.agent.new_id
+    new_id = exchange.agent.generate_uuid
     order = leader_requests.CloneToken(accessor, new_id(), new_id(), given.description)
     made = (await exchange.request(order, at_once=True)).result
     if made is None:
@@ -210,7 +210,7 @@ async def _create_policy(exchange: Exchange) -> Response:
 
 
 async def _create_or_update_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
-    policy = given.to_row(id_ or exchange.agent.new_id())
+    policy = given.to_row(id_ or exchange.agent.generate_uuid())
     made = (await exchange.request(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
     return exchange.respond_with_json(policy_to_json(made))
 
@@ -259,7 +259,7 @@ async def _create_or_update_role(exchange: Exchange, id_: str) -> Response:
     given = await _decode_request_body(exchange, RoleBody, "Role")
     if given.id not in ("", id_):
         raise HttpError(400, "Role ID in URL and payload do not match")
-    role = given.to_row(id_ or exchange.agent.new_id())
+    role = given.to_row(id_ or exchange.agent.generate_uuid())
     made = (
         await exchange.request(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
     ).result

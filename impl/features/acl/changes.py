@@ -19,7 +19,7 @@ from splitbrain.impl.features.acl.rows import (
     ROLES,
     SECRETS,
     TOKENS,
-    Bootstrap,
+    BootstrapRecord,
     Policy,
     Role,
     RoleView,
@@ -35,7 +35,7 @@ from splitbrain.impl.features.catalog import InvalidChange, SecondaryIndexRow
 from splitbrain.impl.state import Command, Schema, Store, Unsigned
 
 
-class Link(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omit_defaults=True):
+class PolicyOrRoleLink(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omit_defaults=True):
     """A reference to a policy or a role, by id or else by name."""
 
     id: str = ""
@@ -43,7 +43,11 @@ class Link(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omi
 
 
 def _resolve_links(
-    links: Iterable[Link], kind: str, table: Schema[Any], store: Store, named: Callable[[Store, str], Any]
+    links: Iterable[PolicyOrRoleLink],
+    kind: str,
+    table: Schema[Any],
+    store: Store,
+    named: Callable[[Store, str], Any],
 ) -> tuple[str, ...]:
     """Return the ids of the policies or roles that `links` refer to, without duplicates.
 
@@ -64,8 +68,8 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
     """A command that creates or updates a token, with the policies and roles given as links."""
 
     token: Token
-    policies: tuple[Link, ...] = ()
-    roles: tuple[Link, ...] = ()
+    policies: tuple[PolicyOrRoleLink, ...] = ()
+    roles: tuple[PolicyOrRoleLink, ...] = ()
     is_new: bool = False
 
     def apply(self, store: Store, index: int) -> TokenView | str:
@@ -123,7 +127,7 @@ class RemoveTokens(Command[bool], frozen=True, tag="acl-tokens-removed"):
         return True
 
 
-class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
+class PutBootstrapToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
     """A command that bootstraps ACLs by creating the first management token.
 
     To bootstrap a second time, `reset_index` must be the log index of the previous bootstrap.
@@ -136,13 +140,13 @@ class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
         last = store[BOOTSTRAP].get("")
         if last is not None and self.reset_index != last.index:
             return format_already_bootstrapped_error(last, self.reset_index)
-        put = PutToken(self.token, (Link(MANAGEMENT_ID),), is_new=True).apply(store, index)
+        put = PutToken(self.token, (PolicyOrRoleLink(MANAGEMENT_ID),), is_new=True).apply(store, index)
         if not isinstance(put, str):
-            store[BOOTSTRAP].put(index, Bootstrap(index))
+            store[BOOTSTRAP].put(index, BootstrapRecord(index))
         return put
 
 
-def format_already_bootstrapped_error(last: Bootstrap, reset_index: int) -> str:
+def format_already_bootstrapped_error(last: BootstrapRecord, reset_index: int) -> str:
     """Return Consul's error message for a repeated ACL bootstrap."""
     if not reset_index:
         return f"ACL bootstrap no longer allowed (reset index: {last.index})"
@@ -190,7 +194,7 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
     """A command that creates or updates a role, with the policies given as links."""
 
     role: Role
-    policies: tuple[Link, ...] = ()
+    policies: tuple[PolicyOrRoleLink, ...] = ()
     is_new: bool = False
 
     def apply(self, store: Store, index: int) -> RoleView | str:
@@ -244,4 +248,4 @@ class RemoveRole(Command[bool], frozen=True, tag="acl-role-removed"):
         return True
 
 
-COMMANDS = (PutToken, RemoveTokens, PutFirstToken, PutPolicy, PutRole, RemovePolicy, RemoveRole)
+COMMANDS = (PutToken, RemoveTokens, PutBootstrapToken, PutPolicy, PutRole, RemovePolicy, RemoveRole)

@@ -19,8 +19,8 @@ import msgspec
 from splitbrain.impl.acl import policy as language
 from splitbrain.impl.acl.authority import ANONYMOUS_ID
 from splitbrain.impl.features.acl.changes import (
-    Link,
-    PutFirstToken,
+    PolicyOrRoleLink,
+    PutBootstrapToken,
     PutPolicy,
     PutRole,
     PutToken,
@@ -104,8 +104,8 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
     """A request to create a token, or to update its mutable fields."""
 
     token: Token
-    policies: tuple[Link, ...] = ()
-    roles: tuple[Link, ...] = ()
+    policies: tuple[PolicyOrRoleLink, ...] = ()
+    roles: tuple[PolicyOrRoleLink, ...] = ()
     ttl_ns: int = 0
     """The time until a new token expires; 0 for no TTL."""
     is_new: bool = False
@@ -179,7 +179,7 @@ class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClo
             description=self.description or old.description,
             created_ns=now_ns,
         )
-        links = tuple(map(Link, old.policies)), tuple(map(Link, old.roles))
+        links = tuple(map(PolicyOrRoleLink, old.policies)), tuple(map(PolicyOrRoleLink, old.roles))
         return await _propose_command(server, PutToken(clone, *links, is_new=True))
 
 
@@ -198,7 +198,7 @@ class DeleteToken(LeaderRequest[bool], frozen=True, tag="ACL.TokenDelete"):
         return await _propose_command(server, RemoveTokens((self.accessor,)))
 
 
-class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
+class BootstrapAcls(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
     """A request to bootstrap the ACL system by creating its first management token."""
 
     accessor: str
@@ -225,7 +225,7 @@ class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapT
         token = Token(
             self.accessor, self.secret, "Bootstrap Token (Global Management)", created_ns=server.wall_ns()
         )
-        made = await _propose_command(server, PutFirstToken(token, reset_index))
+        made = await _propose_command(server, PutBootstrapToken(token, reset_index))
         log.info("ACL bootstrap completed")
         return made
 
@@ -277,7 +277,7 @@ class DeletePolicy(LeaderRequest[bool], frozen=True, tag="ACL.PolicyDelete"):
 
 class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
     role: Role
-    policies: tuple[Link, ...] = ()
+    policies: tuple[PolicyOrRoleLink, ...] = ()
     is_new: bool = False
 
     async def execute(self, server: ServerContext) -> RoleView:
@@ -303,7 +303,7 @@ ORDERS = (
     SetToken,
     CloneToken,
     DeleteToken,
-    BootstrapTokens,
+    BootstrapAcls,
     SetPolicy,
     DeletePolicy,
     SetRole,

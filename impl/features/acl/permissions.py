@@ -42,7 +42,7 @@ from splitbrain.impl.features.acl.visibility import (
 )
 from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.query import rows as prepared
-from splitbrain.impl.features.query.execution import Execute
+from splitbrain.impl.features.query.execution import ExecutePreparedQuery
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.requests import RequestFailed
 
@@ -266,11 +266,11 @@ OPEN = frozenset(
         mesh.ListConfigEntries,
         mesh.GetRootCertificate,
         mesh.CreateRootCertificate,
-        Execute,  # it looks up the instances with the caller's token
+        ExecutePreparedQuery,  # it looks up the instances with the caller's token
         # Knowing the secret is enough for these.
         acl.ResolveToken,
         acl.ReadOwnToken,
-        leader_requests.BootstrapTokens,
+        leader_requests.BootstrapAcls,
     )
 )
 """The requests that need no permission, and not even a valid token."""
@@ -287,7 +287,9 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     kv.Release: _WRITES_KEY,
     kv.DeleteTree: _authorize_kv_tree_delete,
     kv.ReapTombstones: _deny_leader_only_command,
-    txn.Read: lambda request, context: None,  # `find_denied_operations` authorizes each operation
+    txn.ReadOnlyTransaction: lambda request, context: (
+        None
+    ),  # `find_denied_operations` authorizes each operation
     txn.Transaction: lambda request, context: None,
     catalog.Register: _authorize_register,
     catalog.Deregister: _authorize_deregister,

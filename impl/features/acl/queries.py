@@ -27,7 +27,7 @@ from splitbrain.impl.features.acl.rows import (
 from splitbrain.impl.state import Query, Store
 
 
-class Identity(msgspec.Struct, frozen=True):
+class ResolvedToken(msgspec.Struct, frozen=True):
     """A resolved token: everything needed to authorize its requests, without its secret."""
 
     accessor: str
@@ -37,7 +37,7 @@ class Identity(msgspec.Struct, frozen=True):
     """The expiration time in nanoseconds since the Unix epoch; 0 for never."""
 
 
-class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
+class ResolveToken(Query[ResolvedToken | None], frozen=True, tag="ACL.TokenResolve"):
     """A query that resolves a token's secret for use in `datacenter`. Returns None for an unknown token."""
 
     secret: str
@@ -48,18 +48,18 @@ class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
     def __repr__(self) -> str:
         return f"ResolveToken({self.datacenter!r})"
 
-    def execute(self, store: Store) -> tuple[int, Identity | None]:
+    def execute(self, store: Store) -> tuple[int, ResolvedToken | None]:
         token = find_token_by_secret(store, self.secret)
         if self.global_only and token is not None and token.local:
             return store[TOKENS].index, None
         return store[TOKENS].index, resolve_identity(store, self.secret, self.datacenter)
 
 
-def resolve_identity(store: Store, secret: str, datacenter: str) -> Identity | None:
+def resolve_identity(store: Store, secret: str, datacenter: str) -> ResolvedToken | None:
     """Resolve a token's secret to the rules that apply in `datacenter`, or return None if it is unknown."""
     token = find_token_by_secret(store, secret)
     if token is None:
-        return Identity(ANONYMOUS_ID) if secret == ANONYMOUS_SECRET else None
+        return ResolvedToken(ANONYMOUS_ID) if secret == ANONYMOUS_SECRET else None
     roles = find_roles_by_ids(store, token.roles)
     policies = find_policies_by_ids(
         store, (*token.policies, *(id_ for role in roles for id_ in role.policies))
@@ -69,7 +69,7 @@ def resolve_identity(store: Store, secret: str, datacenter: str) -> Identity | N
     for holder in holders:
         rules += [one.rules for one in holder.services if datacenter in (one.datacenters or (datacenter,))]
         rules += [one.rules for one in holder.nodes if one.datacenter == datacenter]
-    return Identity(token.accessor, tuple(dict.fromkeys(rules)), token.expires_ns)
+    return ResolvedToken(token.accessor, tuple(dict.fromkeys(rules)), token.expires_ns)
 
 
 def is_bootstrapped(store: Store) -> bool:

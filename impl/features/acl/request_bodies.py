@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.impl.features.acl.changes import Link
+from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
 from splitbrain.impl.features.acl.rows import NodeIdentity, Policy, Role, ServiceIdentity, Token
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.formats.timestamps import parse_time
@@ -33,8 +33,8 @@ class TokenBody(msgspec.Struct, frozen=True, rename="pascal"):
     accessor_id: str = msgspec.field(name="AccessorID", default="")
     secret_id: str = msgspec.field(name="SecretID", default="")
     description: str = ""
-    policies: tuple[Link, ...] = ()
-    roles: tuple[Link, ...] = ()
+    policies: tuple[PolicyOrRoleLink, ...] = ()
+    roles: tuple[PolicyOrRoleLink, ...] = ()
     service_identities: tuple[ServiceIdentityBody, ...] = ()
     node_identities: tuple[NodeIdentityBody, ...] = ()
     local: bool = False
@@ -100,7 +100,7 @@ class RoleBody(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = msgspec.field(name="ID", default="")
     name: str = ""
     description: str = ""
-    policies: tuple[Link, ...] = ()
+    policies: tuple[PolicyOrRoleLink, ...] = ()
     service_identities: tuple[ServiceIdentityBody, ...] = ()
     node_identities: tuple[NodeIdentityBody, ...] = ()
     hash: str = ""

@@ -124,7 +124,7 @@ class Role(msgspec.Struct, frozen=True, array_like=True):
     modify_index: int = 0
 
 
-class Bootstrap(msgspec.Struct, frozen=True, array_like=True):
+class BootstrapRecord(msgspec.Struct, frozen=True, array_like=True):
     """The row that records the log index of the last ACL bootstrap. An operator must supply that index to
     bootstrap again."""
 
@@ -138,7 +138,7 @@ POLICIES = Schema("acl-policies", Policy, attrgetter("id"))
 ROLES = Schema("acl-roles", Role, attrgetter("id"))
 NAMES = Schema("acl-names", SecondaryIndexRow, attrgetter("key"))
 """The id of a policy or a role, by its name (`make_name_key`)."""
-BOOTSTRAP = Schema("acl-bootstrap", Bootstrap, lambda row: "", watched=False)
+BOOTSTRAP = Schema("acl-bootstrap", BootstrapRecord, lambda row: "", watched=False)
 
 TABLES = (TOKENS, SECRETS, POLICIES, ROLES, NAMES, BOOTSTRAP)
 

@@ -19,7 +19,7 @@ from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features import catalog, coordinate, health, kv, mesh, near, sessions, txn, usage
 from splitbrain.impl.features.acl import queries as acl
 from splitbrain.impl.features.acl.rows import HIDDEN, TokenView
-from splitbrain.impl.features.catalog import Check, Instance, Node, Service
+from splitbrain.impl.features.catalog import Check, Node, Service, ServiceInstance
 from splitbrain.impl.features.catalog.queries import (
     AddressOwner,
     ListMeshEndpoints,
@@ -30,9 +30,9 @@ from splitbrain.impl.features.catalog.queries import (
 from splitbrain.impl.features.cluster import GetCluster as GetAutopilot
 from splitbrain.impl.features.query import rows as prepared
 from splitbrain.impl.features.query.execution import (
-    ExecuteLocal,
-    ExecuteRemote,
-    ExecuteResult,
+    ExecuteLocalQuery,
+    ExecuteRemoteQuery,
+    ExecutionResult,
     ResolvePreparedQuery,
 )
 from splitbrain.impl.features.query.rows import PreparedQuery
@@ -97,7 +97,7 @@ def _can_read_node(authority: Authorizer, node: Node) -> bool:
     return authority.is_allowed(READ, "node", node.name)
 
 
-def _can_read_instance(authority: Authorizer, one: Instance) -> bool:
+def _can_read_instance(authority: Authorizer, one: ServiceInstance) -> bool:
     return _can_read_node(authority, one.node) and authority.is_allowed(READ, "service", one.service.name)
 
 
@@ -148,7 +148,7 @@ def _filter_address_owner(result: AddressOwner | None, context: AclContext) -> F
 # --- Transactions
 
 
-def filter_transaction_outcome(result: txn.Outcome, context: AclContext) -> Filtered:
+def filter_transaction_outcome(result: txn.TransactionResult, context: AclContext) -> Filtered:
     """Remove the pairs and rows that the caller may not read from a transaction's result."""
     is_seen = [_can_read_kv_pair(context.authority, pair) for pair in result.pairs]
     rows = tuple(
@@ -235,13 +235,13 @@ def _return_unfiltered(result: Any, context: AclContext) -> Filtered:
 FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     kv.Get: _return_unfiltered,
     kv.List: _make_list_filter(_can_read_kv_pair),
-    txn.Read: filter_transaction_outcome,
+    txn.ReadOnlyTransaction: filter_transaction_outcome,
     ListNodes: _make_list_filter(_can_read_node),
     ListServices: _filter_services,
     catalog.ListInstances: _make_list_filter(_can_read_instance),
     ListMeshEndpoints: _make_list_filter(_can_read_instance),
     catalog.GetNodeContents: _filter_node_services,
-    catalog.FindByAddress: _filter_address_owner,
+    catalog.FindAddressOwner: _filter_address_owner,
     health.ListChecksInState: _make_list_filter(_can_read_check),
     coordinate.GetCoordinate: _return_unfiltered,
     coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
@@ -280,8 +280,8 @@ def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, li
 
 
 def _execute_and_filter_local_query(
-    asked: ExecuteLocal, context: AclContext
-) -> tuple[int, ExecuteResult | None, bool]:
+    asked: ExecuteLocalQuery, context: AclContext
+) -> tuple[int, ExecutionResult | None, bool]:
     all_of_them = msgspec.structs.replace(asked, asked=msgspec.structs.replace(asked.asked, limit=0))
     index, found = all_of_them.execute(context.store)
     if found is None:
@@ -291,23 +291,23 @@ def _execute_and_filter_local_query(
 
 
 def _execute_and_filter_remote_query(
-    asked: ExecuteRemote, context: AclContext
-) -> tuple[int, tuple[Instance, ...], bool]:
+    asked: ExecuteRemoteQuery, context: AclContext
+) -> tuple[int, tuple[ServiceInstance, ...], bool]:
     index, found = msgspec.structs.replace(asked, limit=0).execute(context.store)
     return index, *_filter_instances(found, asked.limit, context)
 
 
 def _filter_instances(
-    found: Sequence[Instance], limit: int, context: AclContext
-) -> tuple[tuple[Instance, ...], bool]:
+    found: Sequence[ServiceInstance], limit: int, context: AclContext
+) -> tuple[tuple[ServiceInstance, ...], bool]:
     left, filtered = _filter_rows(found, lambda one: _can_read_instance(context.authority, one))
     return tuple(left[:limit] if limit > 0 else left), filtered
 
 
 EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any, bool]]] = {
     kv.ListKeys: _list_visible_keys,
-    ExecuteLocal: _execute_and_filter_local_query,
-    ExecuteRemote: _execute_and_filter_remote_query,
+    ExecuteLocalQuery: _execute_and_filter_local_query,
+    ExecuteRemoteQuery: _execute_and_filter_remote_query,
 }
 
 

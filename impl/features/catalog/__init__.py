@@ -25,23 +25,23 @@ from splitbrain.impl.features.catalog.changes import (
     Deregister,
     InvalidChange,
     Register,
-    check_names,
     put_check,
     put_node,
     put_service,
+    reject_names_with_nul,
     remove_check,
     remove_node,
     remove_service,
 )
-from splitbrain.impl.features.catalog.members import SERVERS, make_agent_node, register_members
+from splitbrain.impl.features.catalog.members import SERVERS, make_agent_node, sync_catalog_with_gossip
 from splitbrain.impl.features.catalog.queries import (
-    FindByAddress,
+    FindAddressOwner,
     GetNodeContents,
-    Instance,
     ListInstances,
     ListMeshEndpoints,
     ListNodes,
     ListServices,
+    ServiceInstance,
 )
 from splitbrain.impl.features.catalog.request_bodies import (
     AddressBody,
@@ -99,9 +99,8 @@ __all__ = [
     "Check",
     "CheckBody",
     "Deregister",
-    "FindByAddress",
+    "FindAddressOwner",
     "GetNodeContents",
-    "Instance",
     "InvalidChange",
     "ListInstances",
     "ListMeshEndpoints",
@@ -111,8 +110,8 @@ __all__ = [
     "SecondaryIndexRow",
     "Service",
     "ServiceBody",
+    "ServiceInstance",
     "WeightsBody",
-    "check_names",
     "check_to_json",
     "filter_and_sort_instances",
     "get_check",
@@ -127,6 +126,7 @@ __all__ = [
     "put_check",
     "put_node",
     "put_service",
+    "reject_names_with_nul",
     "remove_check",
     "remove_node",
     "remove_service",
@@ -135,8 +135,8 @@ __all__ = [
 
 FEATURE = Feature(
     tables=(NODES, NODE_IDS, SERVICES, SERVICE_IDS, CHECKS, CHECK_IDS, VERSIONS),
-    queries=(ListNodes, ListServices, ListInstances, ListMeshEndpoints, GetNodeContents, FindByAddress),
+    queries=(ListNodes, ListServices, ListInstances, ListMeshEndpoints, GetNodeContents, FindAddressOwner),
     commands=(Register, Deregister),
     routes={**request_bodies.ROUTES, **responses.ROUTES},
-    duties=(register_members,),
+    duties=(sync_catalog_with_gossip,),
 )

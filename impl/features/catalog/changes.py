@@ -20,9 +20,9 @@ from splitbrain.impl.features.catalog.rows import (
     SERVICE_IDS,
     SERVICES,
     VERSIONS,
+    LastChangeIndex,
     Node,
     SecondaryIndexRow,
-    Version,
     get_check,
     get_service,
     is_nested_too_deeply,
@@ -48,7 +48,7 @@ NODE_REMOVED_HOOKS: list[Callable[[Store, int, str], None]] = []
 
 def _record_last_change_index(store: Store, index: int, *keys: str) -> None:
     for key in keys:
-        store[VERSIONS].put(index, Version(key, index))
+        store[VERSIONS].put(index, LastChangeIndex(key, index))
 
 
 def _mark_node_changed(store: Store, index: int, node: str) -> None:
@@ -80,7 +80,7 @@ def _forget_last_change_index(store: Store, index: int, key: str) -> None:
     _record_last_change_index(store, index, GONE)
 
 
-def check_names(*names: str) -> None:
+def reject_names_with_nul(*names: str) -> None:
     """Raise InvalidChange if a name contains NUL, which separates the parts of a row's key."""
     for name in names:
         if "\0" in name:
@@ -89,7 +89,7 @@ def check_names(*names: str) -> None:
 
 def put_node(store: Store, index: int, new: Node) -> None:
     """Register or update a node. Raises InvalidChange if its name is invalid or reserved by a live node."""
-    check_names(new.name, new.id)
+    reject_names_with_nul(new.name, new.id)
     old = store[NODES].get(new.name.lower())
     if new.id:
         named = store[NODE_IDS].get(new.id)
@@ -121,7 +121,7 @@ def _is_node_alive(store: Store, node: str) -> bool:
 
 def put_service(store: Store, index: int, new: Service) -> None:
     """Register or update a service. Raises InvalidChange if a name is invalid or the node is missing."""
-    check_names(new.id, new.name)
+    reject_names_with_nul(new.id, new.name)
     if store[NODES].get(new.node.lower()) is None:
         raise InvalidChange("Missing node registration")
     old = get_service(store, new.node, new.id)
@@ -146,7 +146,7 @@ def put_service(store: Store, index: int, new: Service) -> None:
 def put_check(store: Store, index: int, new: Check) -> None:
     """Register or update a check. Raises InvalidChange if an id is invalid, or its node or service is
     missing."""
-    check_names(new.id, new.service_id)
+    reject_names_with_nul(new.id, new.service_id)
     if store[NODES].get(new.node.lower()) is None:
         raise InvalidChange("Missing node registration")
     if new.service_id:
@@ -249,12 +249,12 @@ class Register(Command[str], frozen=True, tag="register"):
     skip_node_update: bool = False
     """Whether to leave an existing node unchanged."""
 
-    def validation_error(self) -> str:
+    def find_validation_error(self) -> str:
         rows: tuple[Service | Check, ...] = (*self.services, *self.checks)
         return TOO_DEEP if any(map(is_nested_too_deeply, rows)) else ""
 
     def apply(self, store: Store, index: int) -> str:
-        store.begin()
+        store.begin_transaction()
         failure = ""
         try:
             if not self.skip_node_update or store[NODES].get(self.node.name.lower()) is None:
@@ -268,7 +268,7 @@ class Register(Command[str], frozen=True, tag="register"):
                 put_check(store, index, checked)
         except InvalidChange as error:
             failure = str(error)
-        store.end(keep=not failure)
+        store.end_transaction(keep=not failure)
         return failure
 
 

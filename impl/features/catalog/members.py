@@ -16,7 +16,7 @@ from splitbrain.impl.features.catalog.rows import (
     get_service,
     is_same_row,
 )
-from splitbrain.impl.features.feature import BATCH_SIZE, Leader, apply_all
+from splitbrain.impl.features.feature import BATCH_SIZE, LeaderContext, apply_commands_in_batches
 from splitbrain.impl.features.server_tags import parse_server_tags
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.records import CRITICAL, PASSING, Check, Service
@@ -44,7 +44,7 @@ RECONCILE_INTERVAL_NS = 60 * SECOND_NS
 """The interval between full reconciliations of all members."""
 
 
-async def register_members(leader: Leader) -> None:
+async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
     """Keep the catalog's nodes and `serfHealth` checks in line with the gossip pool."""
     known: dict[str, Member] = {}
     """The state of each member when the catalog was last found to match it."""
@@ -76,7 +76,7 @@ async def register_members(leader: Leader) -> None:
             absent_since_ns.pop(name, None)
             node = leader.store[NODES].get(name)
             wanted[name] = Deregister(name, only_id="" if node is None else node.id)
-        failures = await apply_all(leader, list(wanted.values()))
+        failures = await apply_commands_in_batches(leader, list(wanted.values()))
         for name, failure in zip(wanted, failures, strict=True):
             if isinstance(failure, str) and failure:
                 log.warning("member %s is not registered: %s", name, failure)

@@ -25,7 +25,7 @@ from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Query, Store
 
 
-class Instance(msgspec.Struct, frozen=True, dict=True):
+class ServiceInstance(msgspec.Struct, frozen=True, dict=True):
     """A service instance with its node and the health checks of both."""
 
     node: Node
@@ -76,37 +76,37 @@ def _matches_node_meta(node: Node | None, meta: Mapping[str, str]) -> bool:
     return node is not None and node.meta.items() >= meta.items()
 
 
-class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNodes"):
+class ListInstances(Query[tuple[ServiceInstance, ...]], frozen=True, tag="Health.ServiceNodes"):
     """A query for the instances of a service, each with its own checks and its node's."""
 
     name: str
 
-    def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
+    def execute(self, store: Store) -> tuple[int, tuple[ServiceInstance, ...]]:
         name = f"service/{self.name.lower()}"
         index = get_last_change_index(store, name)
         return index, store.result_cache.get(name, index, lambda: self._compute_result(store))
 
-    def _compute_result(self, store: Store) -> tuple[Instance, ...]:
+    def _compute_result(self, store: Store) -> tuple[ServiceInstance, ...]:
         found = store[SERVICES].list_rows_with_prefix(make_composite_key(self.name.lower(), ""))
         return tuple(
             _join_service_with_node_and_checks(store, one) for one in found
         )  # immutable, so it can be cached
 
 
-def _join_service_with_node_and_checks(store: Store, one: Service) -> Instance:
+def _join_service_with_node_and_checks(store: Store, one: Service) -> ServiceInstance:
     node = store[NODES].get(one.node.lower())
     assert node is not None
     of_the_node = store[CHECKS].list_rows_with_prefix(make_composite_key(one.node.lower(), "", ""))
     own = store[CHECKS].list_rows_with_prefix(make_composite_key(one.node.lower(), one.id.lower(), ""))
-    return Instance(node, one, (*of_the_node, *own))
+    return ServiceInstance(node, one, (*of_the_node, *own))
 
 
-class ListMeshEndpoints(Query[tuple[Instance, ...]], frozen=True, tag="Health.ConnectNodes"):
+class ListMeshEndpoints(Query[tuple[ServiceInstance, ...]], frozen=True, tag="Health.ConnectNodes"):
     """A query for a service's mesh endpoints: its Connect proxies and its Connect-native instances."""
 
     name: str
 
-    def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
+    def execute(self, store: Store) -> tuple[int, tuple[ServiceInstance, ...]]:
         index = max(get_last_change_index(store, key) for key in (ALL_SERVICES, ALL_CHECKS, ALL_NODES))
         found = (one for one in store[SERVICES] if self._is_mesh_endpoint(one))
         return index, tuple(_join_service_with_node_and_checks(store, one) for one in found)
@@ -144,7 +144,7 @@ class AddressOwner(msgspec.Struct, frozen=True):
     name: str
 
 
-class FindByAddress(Query[AddressOwner | None], frozen=True, tag="Catalog.AtAddress"):
+class FindAddressOwner(Query[AddressOwner | None], frozen=True, tag="Catalog.AtAddress"):
     """A query for the owner of an IP address: a node that has the address or, if there is none, a service
     that has it."""
 

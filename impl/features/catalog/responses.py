@@ -10,11 +10,11 @@ import msgspec
 
 from splitbrain.impl.features.catalog.queries import (
     GetNodeContents,
-    Instance,
     ListInstances,
     ListMeshEndpoints,
     ListNodes,
     ListServices,
+    ServiceInstance,
 )
 from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.features.near import sort_by_distance
@@ -86,15 +86,15 @@ def check_to_json(one: Check) -> dict[str, Any]:
 
 
 def make_caching_instance_encoder(
-    exchange: Exchange, show: Callable[[Exchange, Instance], Mapping[str, Any]]
-) -> Callable[[Instance], msgspec.Raw]:
+    exchange: Exchange, show: Callable[[Exchange, ServiceInstance], Mapping[str, Any]]
+) -> Callable[[ServiceInstance], msgspec.Raw]:
     """Return a function that converts a service instance with `show`, and encodes the result as JSON.
 
     The JSON is cached until the service changes.
     """
     about = show, exchange.datacenter  # another datacenter may return the same cached instances
 
-    def encode(instance: Instance) -> msgspec.Raw:
+    def encode(instance: ServiceInstance) -> msgspec.Raw:
         known = instance.json_cache.get(about)
         if known is None:
             known = instance.json_cache[about] = msgspec.Raw(msgspec.json.encode(show(exchange, instance)))
@@ -103,7 +103,7 @@ def make_caching_instance_encoder(
     return encode
 
 
-def _instance_to_flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
+def _instance_to_flat_json(exchange: Exchange, instance: ServiceInstance) -> dict[str, Any]:
     """Return an instance in the format of /v1/catalog/service/: the node and the service in one object."""
     node, one = instance.node, instance.service
     return {
@@ -137,7 +137,9 @@ def parse_node_meta(exchange: Exchange) -> dict[str, str]:
     return {name: value for name, _, value in wanted}
 
 
-async def filter_and_sort_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
+async def filter_and_sort_instances(
+    exchange: Exchange, instances: Sequence[ServiceInstance]
+) -> Sequence[ServiceInstance]:
     """Filter instances by `?tag` and `?node-meta`, and sort them by `?near`."""
     meta, tags = parse_node_meta(exchange), {tag.lower() for tag in exchange.get_parameter_values("tag")}
     if meta or tags:
@@ -176,7 +178,7 @@ async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     )
 
 
-async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
+async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[ServiceInstance, ...]]) -> Response:
     chosen = await filter_and_sort_instances(exchange, reply.result)
     return await exchange.respond_with_filtered_list(
         chosen, make_caching_instance_encoder(exchange, _instance_to_flat_json), *make_query_headers(reply)

@@ -34,7 +34,7 @@ class SecondaryIndexRow(msgspec.Struct, frozen=True, array_like=True):
     name: str
 
 
-class Version(msgspec.Struct, frozen=True, array_like=True):
+class LastChangeIndex(msgspec.Struct, frozen=True, array_like=True):
     """The log index at which a part of the catalog last changed. Blocking queries report it as their
     index."""
 
@@ -82,7 +82,7 @@ CHECKS = Schema(
 )
 CHECK_IDS = Schema("check-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
 """The id of a check's service, by the check's node and id."""
-VERSIONS = Schema("catalog-versions", Version, attrgetter("key"))
+VERSIONS = Schema("catalog-versions", LastChangeIndex, attrgetter("key"))
 
 ALL_NODES, ALL_SERVICES, ALL_CHECKS, GONE = "nodes", "services", "checks", "gone"
 """Keys in `VERSIONS`: one for each list, and `GONE` for the last removal of a node or service."""

@@ -7,16 +7,16 @@
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.query.api import ROUTES
 from splitbrain.impl.features.query.execution import (
-    Execute,
-    ExecuteLocal,
-    ExecuteRemote,
+    ExecuteLocalQuery,
+    ExecutePreparedQuery,
+    ExecuteRemoteQuery,
     ResolvePreparedQuery,
 )
 from splitbrain.impl.features.query.rows import KEYS, QUERIES, Get, List, Put, Remove
 
 FEATURE = Feature(
     tables=(QUERIES, KEYS),
-    queries=(Get, List, ResolvePreparedQuery, ExecuteLocal, ExecuteRemote, Execute),
+    queries=(Get, List, ResolvePreparedQuery, ExecuteLocalQuery, ExecuteRemoteQuery, ExecutePreparedQuery),
     commands=(Put, Remove),
     routes=ROUTES,
 )

@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.catalog import Instance
+from splitbrain.impl.features.catalog import ServiceInstance
 from splitbrain.impl.features.query.execution import (
-    Execute,
-    ExecuteParameters,
-    ExecuteResult,
+    ExecutePreparedQuery,
+    ExecutionParameters,
+    ExecutionResult,
     ResolvePreparedQuery,
 )
 from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, find_validation_error
@@ -32,7 +32,7 @@ async def _list_or_create_queries(exchange: Exchange) -> Response:
     query = await body.read(exchange, PreparedQuery)
     if query.id:
         raise RequestFailed("ID must be empty when creating a new prepared query")
-    query = msgspec.structs.replace(query, id=exchange.agent.new_id())
+    query = msgspec.structs.replace(query, id=exchange.agent.generate_uuid())
     await _store_query(exchange, query, is_new=True)
     return exchange.respond_with_json({"ID": query.id})
 
@@ -81,9 +81,11 @@ async def _execute_query(exchange: Exchange, name: str) -> Response:
         raise RequestFailed(f"Bad limit: {limit!r} is not a number")
     near = parameters.get("near", "")
     node = agent.config.node_name if exchange.datacenter == agent.config.datacenter else ""
-    asked = ExecuteParameters(name, node, _get_client_address(exchange), agent.new_id(), near, int(limit))
+    asked = ExecutionParameters(
+        name, node, _get_client_address(exchange), agent.generate_uuid(), near, int(limit)
+    )
     here = msgspec.structs.replace(exchange.options, datacenter="", min_index=0)
-    reply = (await exchange.request(Execute(asked, here), at_once=True)).result
+    reply = (await exchange.request(ExecutePreparedQuery(asked, here), at_once=True)).result
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
     return exchange.respond_with_json(_result_to_json(exchange, reply.result), *make_query_headers(reply))
@@ -99,8 +101,8 @@ def _get_client_address(exchange: Exchange) -> str:
         return exchange.client
 
 
-def _result_to_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
-    def instance_to_json(one: Instance) -> dict[str, Any]:
+def _result_to_json(exchange: Exchange, found: ExecutionResult) -> dict[str, Any]:
+    def instance_to_json(one: ServiceInstance) -> dict[str, Any]:
         return {
             "Node": {**catalog.node_to_json(exchange, one.node), "Datacenter": found.datacenter},
             "Service": catalog.service_to_json(one.service),

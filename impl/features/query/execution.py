@@ -19,7 +19,7 @@ from random import Random
 import msgspec
 
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.catalog import Instance
+from splitbrain.impl.features.catalog import ServiceInstance
 from splitbrain.impl.features.near import compute_distances_from
 from splitbrain.impl.features.query.rows import PreparedQuery, ServiceQuery, resolve
 from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerContext, ServerRequest
@@ -33,7 +33,7 @@ NEAR_SEARCH_LIMIT = 10
 log = logging.getLogger("agent.prepared_query")
 
 
-class ExecuteParameters(msgspec.Struct, frozen=True):
+class ExecutionParameters(msgspec.Struct, frozen=True):
     """The parameters of one execution of a prepared query."""
 
     name: str
@@ -49,12 +49,12 @@ class ExecuteParameters(msgspec.Struct, frozen=True):
     limit: int = 0
 
 
-class ExecuteResult(msgspec.Struct, frozen=True):
+class ExecutionResult(msgspec.Struct, frozen=True):
     """The result of executing a prepared query."""
 
     query: PreparedQuery
     """The query that was executed. A template is already rendered."""
-    instances: tuple[Instance, ...]
+    instances: tuple[ServiceInstance, ...]
     datacenter: str = ""
     failovers: int = 0
     """How many other datacenters were tried."""
@@ -72,12 +72,12 @@ class ResolvePreparedQuery(Query[PreparedQuery | None], frozen=True, tag="Prepar
             raise RequestFailed(str(error)) from None
 
 
-class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.ExecuteHere"):
+class ExecuteLocalQuery(Query[ExecutionResult | None], frozen=True, tag="PreparedQuery.ExecuteHere"):
     """A query that executes a prepared query in this datacenter, without failover."""
 
-    asked: ExecuteParameters
+    asked: ExecutionParameters
 
-    def execute(self, store: Store) -> tuple[int, ExecuteResult | None]:
+    def execute(self, store: Store) -> tuple[int, ExecutionResult | None]:
         asked = self.asked
         _, query = ResolvePreparedQuery(asked.name).execute(store)
         if query is None:
@@ -86,10 +86,10 @@ class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.
         near = _resolve_near_parameter(store, asked, query)
         instances = _sort_by_distance(store, near, instances) if near else instances
         redacted = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
-        return 0, ExecuteResult(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
+        return 0, ExecutionResult(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
 
 
-class ExecuteRemote(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
+class ExecuteRemoteQuery(Query[tuple[ServiceInstance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
     """A query for a service's instances, sent by another datacenter where a prepared query found none
     (failover)."""
 
@@ -97,12 +97,12 @@ class ExecuteRemote(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery
     chance: str
     limit: int
 
-    def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
+    def execute(self, store: Store) -> tuple[int, tuple[ServiceInstance, ...]]:
         instances = find_instances(store, self.wanted, self.chance)
         return 0, tuple(instances[: self.limit] if self.limit > 0 else instances)
 
 
-def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[Instance]:
+def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[ServiceInstance]:
     """Return the healthy instances that match `wanted`, shuffled with `seed`."""
     ignored = wanted.ignore_check_ids or ()
     bad = (catalog.CRITICAL, catalog.WARNING) if wanted.only_passing else (catalog.CRITICAL,)
@@ -110,7 +110,7 @@ def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[Instan
     without = {tag[1:] for tag in tags if tag.startswith("!")}
     tags = {tag for tag in tags if not tag.startswith("!")}
 
-    def matches_query(one: Instance) -> bool:
+    def matches_query(one: ServiceInstance) -> bool:
         own = {tag.lower() for tag in one.service.tags}
         return (
             not any(check.status in bad and check.id not in ignored for check in one.checks)
@@ -129,7 +129,7 @@ def _matches_meta_filter(meta: Mapping[str, str], wanted: Mapping[str, str] | No
     return meta.items() >= (wanted or {}).items()
 
 
-def _resolve_near_parameter(store: Store, asked: ExecuteParameters, query: PreparedQuery) -> str:
+def _resolve_near_parameter(store: Store, asked: ExecutionParameters, query: PreparedQuery) -> str:
     near = asked.near or query.service.near
     if near == "_agent":
         return asked.agent
@@ -138,7 +138,7 @@ def _resolve_near_parameter(store: Store, asked: ExecuteParameters, query: Prepa
     return near
 
 
-def _sort_by_distance(store: Store, near: str, instances: list[Instance]) -> list[Instance]:
+def _sort_by_distance(store: Store, near: str, instances: list[ServiceInstance]) -> list[ServiceInstance]:
     away = compute_distances_from(store, near, [one.node.name for one in instances])
     if away:
         order = sorted(range(len(instances)), key=away.__getitem__)
@@ -150,36 +150,38 @@ def _sort_by_distance(store: Store, near: str, instances: list[Instance]) -> lis
     return instances
 
 
-class Execute(ServerRequest[Reply[ExecuteResult | None]], frozen=True, tag="PreparedQuery.Execute"):
+class ExecutePreparedQuery(
+    ServerRequest[Reply[ExecutionResult | None]], frozen=True, tag="PreparedQuery.Execute"
+):
     """A request to execute a prepared query, with failover. The result is None if the query does not
     exist."""
 
-    asked: ExecuteParameters
+    asked: ExecutionParameters
     options: Options
     """The consistency mode and token for the local and the remote lookups."""
 
-    async def execute(self, server: ServerContext) -> Reply[ExecuteResult | None]:
-        reply = await server.request(ExecuteLocal(self.asked), self.options)
+    async def execute(self, server: ServerContext) -> Reply[ExecutionResult | None]:
+        reply = await server.request(ExecuteLocalQuery(self.asked), self.options)
         if reply.result is None:
             return reply
         found = msgspec.structs.replace(reply.result, datacenter=server.identity().datacenter)
         if not found.instances:
             _, own = ResolvePreparedQuery(self.asked.name).execute(server.driver.machine.store)
             options = self.options
-            # `ExecuteLocal` strips the token, so read it from the local state.
+            # `ExecuteLocalQuery` strips the token, so read it from the local state.
             if own is not None and own.token:
                 options = msgspec.structs.replace(options, token=own.token)
-            found = await fail_over(server, found, self.asked, options)
+            found = await try_failover_datacenters(server, found, self.asked, options)
         return msgspec.structs.replace(reply, result=found)
 
 
-async def fail_over(
-    server: ServerContext, found: ExecuteResult, asked: ExecuteParameters, options: Options
-) -> ExecuteResult:
+async def try_failover_datacenters(
+    server: ServerContext, found: ExecutionResult, asked: ExecutionParameters, options: Options
+) -> ExecutionResult:
     """Try the query's failover datacenters in turn, and return the first result that has instances, if
     any."""
     failover, known = found.query.service.failover, server.datacenters()
-    request = ExecuteRemote(found.query.service, asked.chance, asked.limit)
+    request = ExecuteRemoteQuery(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.listed_datacenters) - {*known, found.datacenter}:
         log.warning("%s: unknown datacenter %s", found.query.name, datacenter)
     for datacenter in _order_failover_datacenters(known, failover.nearest_n, failover.listed_datacenters):

@@ -34,7 +34,7 @@ class FailoverTarget(msgspec.Struct, frozen=True, rename="pascal"):
     datacenter: str = ""
 
 
-class Failover(msgspec.Struct, frozen=True, rename="pascal"):
+class FailoverPolicy(msgspec.Struct, frozen=True, rename="pascal"):
     """The datacenters to try if no local instance is healthy: the nearest ones first, then the named ones."""
 
     nearest_n: int = 0
@@ -50,7 +50,7 @@ class ServiceQuery(msgspec.Struct, frozen=True, rename="pascal"):
     """The service that a prepared query looks up, and the filters for its instances."""
 
     service: str = ""
-    failover: Failover = Failover()
+    failover: FailoverPolicy = FailoverPolicy()
     only_passing: bool = False
     """Whether to exclude instances with a warning, as well as critical ones."""
     ignore_check_ids: tuple[str, ...] | None = msgspec.field(name="IgnoreCheckIDs", default=None)

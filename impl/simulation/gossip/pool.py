@@ -202,7 +202,7 @@ class Pool:
 
     def status(self, observer: str, name: str) -> str:
         """Return the status of the member `name` in `observer`'s view, or "unknown"."""
-        member = self.core(observer).member(name)
+        member = self.core(observer).get_member(name)
         return "unknown" if member is None else member.status
 
     def seen_by_all(self, name: str, status: str) -> bool:
@@ -212,7 +212,7 @@ class Pool:
     def all_agree(self) -> bool:
         """Return whether every live agent sees every live agent as alive and not suspect."""
         live = self.live()
-        return all(_is_healthy(self.core(observer).member(name)) for observer in live for name in live)
+        return all(_is_healthy(self.core(observer).get_member(name)) for observer in live for name in live)
 
     def changes(self, change: str, name: str | None = None) -> list[LoggedEffect]:
         """Return the logged `MemberChanged` effects of the kind `change`, such as "failed". If `name` is

@@ -31,7 +31,7 @@ from splitbrain.impl.raft.messages import Configuration, Entry, Message, Server,
 from splitbrain.impl.raft.types import NEVER_NS, Effects, Role
 from splitbrain.impl.simulation.raft.cores import Disk
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated, RaftInvariants
-from splitbrain.impl.simulation.raft.settings import Faults, Moment, RecordKind, Setting
+from splitbrain.impl.simulation.raft.settings import Faults, Moment, RecordKind, SimulationParameters
 
 PPM = 1_000_000
 
@@ -39,7 +39,7 @@ QUEUE_MAX = 20_000
 """The limit on pending events. Only a message storm exceeds it."""
 
 
-class Machine(Protocol):
+class ReplicatedStateMachine(Protocol):
     """The interface of the state machine that a simulated Raft cluster replicates."""
 
     def apply(self, entry: Entry) -> None:
@@ -92,7 +92,7 @@ class SimulatedServer:
     disk: Disk
     core: Raft | None = None
     life: int = 0
-    machine: Machine = field(default_factory=ChecksumStateMachine)
+    machine: ReplicatedStateMachine = field(default_factory=ChecksumStateMachine)
     applied_index: int = 0
     applying: deque[Effects] = field(default_factory=deque)
     """The batches of committed entries and snapshots that wait to be applied."""
@@ -120,10 +120,10 @@ class Cluster:
     def __init__(
         self,
         seed: int,
-        setting: Setting,
+        setting: SimulationParameters,
         *,
         core: type[Raft] = Raft,
-        machine: Callable[[], Machine] = ChecksumStateMachine,
+        machine: Callable[[], ReplicatedStateMachine] = ChecksumStateMachine,
     ) -> None:
         self.now_ns = 0
         self.config = setting.config

@@ -97,7 +97,7 @@ of 100 ms on any other clock, so the ratio of two clock rates must stay below 2.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Setting:
+class SimulationParameters:
     """The parameters of a run, other than its seed and the classes under test."""
 
     servers: int = 5
@@ -115,7 +115,7 @@ Focus = Literal["elections", "commits", "snapshots", "members", "leases"]
 FOCUSES: tuple[Focus, ...] = ("elections", "commits", "snapshots", "members", "leases")
 
 
-def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
+def draw_swarm_setting(random: Random, focus: Focus | None = None) -> SimulationParameters:
     """Draw a setting in which each kind of fault is independently off, rare or common (swarm testing).
 
     Faults related to `focus` are more likely to be on. The rates suit `FAST_CONFIG` and runs of about two
@@ -171,7 +171,7 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
         snapshot_chunk_bytes=random.choice((7, 1000)),
         trailing_entries=random.choice((0, 5, 50)),
     )
-    return Setting(
+    return SimulationParameters(
         servers=random.choice((3, 3, 4, 5)),
         nonvoters=random.choice((1, 2) if leases else (0, 0, 0, 1)),
         spares=random.choice((1, 2) if members else (0, 0, 0, 1)),

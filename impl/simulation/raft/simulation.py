@@ -33,11 +33,11 @@ from splitbrain.impl.raft.types import Role
 from splitbrain.impl.simulation.raft.cluster import (
     ChecksumStateMachine,
     Cluster,
-    Machine,
+    ReplicatedStateMachine,
     SimulatedServer,
     make_placeholder_address,
 )
-from splitbrain.impl.simulation.raft.settings import Setting
+from splitbrain.impl.simulation.raft.settings import SimulationParameters
 
 BACKLOG_MAX = 100
 """Clients stop proposing while a leader has more than this many uncommitted entries."""
@@ -49,10 +49,10 @@ class Simulation(Cluster):
     def __init__(
         self,
         seed: int,
-        setting: Setting,
+        setting: SimulationParameters,
         *,
         core: type[Raft] = Raft,
-        machine: Callable[[], Machine] = ChecksumStateMachine,
+        machine: Callable[[], ReplicatedStateMachine] = ChecksumStateMachine,
     ) -> None:
         super().__init__(seed, setting, core=core, machine=machine)
         self._load = setting.load

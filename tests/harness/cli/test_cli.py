@@ -10,10 +10,10 @@ import pytest
 from splitbrain.harness import assembly, cli, store
 from splitbrain.harness import generator as gen
 from splitbrain.harness.cli import BROKEN_INPUT, OWN_BUG, USAGE_ERROR
-from splitbrain.harness.generator.simulate import filter_invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op, encode
 from splitbrain.harness.history.formats import read
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import EXIT_CODES
 
 GOOD = [
@@ -156,10 +156,10 @@ def test_what_cannot_be_exported_is_said(tmp_path: Path, capsys: pytest.CaptureF
 @pytest.mark.parametrize("seed", range(20))
 def test_faults_last_until_the_system_goes_on_without_those_hit(seed: int) -> None:
     """A run of etcd showed no stale read: its partitions ended before its clients wrote again."""
-    plan = Plan(workloads=("register",), nemesis="partition", system="etcd", time_limit=30.0)
+    plan = SweepPlan(workloads=("register",), nemesis="partition", system="etcd", time_limit=30.0)
     record = msgspec.structs.replace(plan.record("register", seed), world="netns")
     test = assembly.build_test(record)
-    schedule = filter_invocations(perfect(gen.nemesis(test.nemesis.generator)))
+    schedule = filter_invocations(simulate_successes(gen.nemesis(test.nemesis.generator)))
     # A succession begins twice, and is one fault.
     schedule = [step for step in schedule if step.value != "successor"]
     assert [step.f for step in schedule] == ["start-partition", "stop-partition"] * 2

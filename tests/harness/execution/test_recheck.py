@@ -20,7 +20,7 @@ from splitbrain.harness.run.checking import judge
 from splitbrain.harness.simulation.replay import replay
 from splitbrain.harness.simulation.scenario import Fault, Scenario
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 
 STORED = Path(__file__).parent / "stored"
 """Runs in each format of test.json. Those of format 1 are named after the release that wrote them."""
@@ -145,7 +145,7 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
     compared = 0
     for system in registry.SYSTEMS:
         for workload in workloads.registry():
-            plan = Plan(
+            plan = SweepPlan(
                 workloads=(workload,), system=system, nemesis="kill,pause", moment="election", **fields
             )
             record = plan.record(workload, 1)
@@ -155,7 +155,7 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
             if live.promise is None:
                 continue
             written = msgspec.json.encode(
-                assembly.complete_record(record, live, registry.create_world("sim"))
+                assembly.add_metadata_to_record(record, live, registry.create_world("sim"))
             )
             stored = assembly.build_test_for_recheck(
                 msgspec.json.decode(written, type=store.TestRecord), untrusted=True

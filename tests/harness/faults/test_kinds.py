@@ -114,7 +114,7 @@ def test_the_timeline_reads_values_of_any_form(operations):
     found = timeline.list_injected_faults(foreign)
     assert len(found) == starts
     assert sum(timeline.has_effect(one.value) for one in found) <= starts
-    assert timeline.list_cluster_conditions(foreign)[0].whole
+    assert timeline.list_cluster_conditions(foreign)[0].is_fault_free
     assert timeline.RestartIndex(foreign).get_process_generation("n1", -1) == 0
 
 
@@ -136,7 +136,7 @@ def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):
 
 
 def test_every_nemesis_has_a_record():
-    assert {*nemesis.registry(), *nemesis.list_unsurvivable_factories()} == set(KINDS)
+    assert {*nemesis.registry(), *nemesis.list_unsurvivable_fault_factories()} == set(KINDS)
 
 
 def test_no_checker_names_a_fault():

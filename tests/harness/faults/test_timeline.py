@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.faults.timeline import (
-    Condition,
+    ClusterCondition,
     Fault,
     describe_target,
     find_last_heal_time_ns,
@@ -37,11 +37,11 @@ def test_conditions_last_from_a_completion_to_the_next_invocation() -> None:
             (45, "stop-kill", {"nodes": ["n3"]}),
         )
     ) == [
-        Condition(0, 10),
-        Condition(12, 20, cut=frozenset({("n1", "n2")})),
-        Condition(23, 30, cut=frozenset({("n1", "n2")}), dead=frozenset({"n3"})),
-        Condition(31, 40, dead=frozenset({"n3"})),
-        Condition(45, 45),
+        ClusterCondition(0, 10),
+        ClusterCondition(12, 20, cut=frozenset({("n1", "n2")})),
+        ClusterCondition(23, 30, cut=frozenset({("n1", "n2")}), dead=frozenset({"n3"})),
+        ClusterCondition(31, 40, dead=frozenset({"n3"})),
+        ClusterCondition(45, 45),
     ]
 
 
@@ -59,7 +59,7 @@ def test_killing_a_paused_node_ends_its_pause() -> None:
 
 def test_nothing_is_known_after_an_operation_that_did_not_complete() -> None:
     torn = history((1, "start-kill", "one"))
-    assert list_cluster_conditions(torn) == [Condition(0, 1)]
+    assert list_cluster_conditions(torn) == [ClusterCondition(0, 1)]
     assert find_last_heal_time_ns(torn) is None
 
 
@@ -77,10 +77,10 @@ def test_the_last_heal_is_when_everything_is_whole_for_good() -> None:
 
 
 def test_a_one_way_cut_keeps_two_nodes_in_one_component() -> None:
-    one_way = Condition(0, 1, cut=frozenset({("n1", "n2"), ("n1", "n3"), ("n2", "n3"), ("n3", "n2")}))
-    assert list(one_way.components(NODES)) == [frozenset(NODES)]
-    both = Condition(0, 1, cut=frozenset({("n1", "n2"), ("n2", "n1")}), paused=frozenset({"n3"}))
-    assert list(both.components(NODES)) == [frozenset({"n1"}), frozenset({"n2"})]
+    one_way = ClusterCondition(0, 1, cut=frozenset({("n1", "n2"), ("n1", "n3"), ("n2", "n3"), ("n3", "n2")}))
+    assert list(one_way.find_connected_components(NODES)) == [frozenset(NODES)]
+    both = ClusterCondition(0, 1, cut=frozenset({("n1", "n2"), ("n2", "n1")}), paused=frozenset({"n3"}))
+    assert list(both.find_connected_components(NODES)) == [frozenset({"n1"}), frozenset({"n2"})]
 
 
 def test_traps_kill_who_leads_which_ends_its_pause() -> None:
@@ -94,7 +94,7 @@ def test_traps_kill_who_leads_which_ends_its_pause() -> None:
         (7, "stop-crash-point", None),
         (8, "stop-crash-point", {"nodes": ["n2"]}),
     )
-    assert list_cluster_conditions(trapped)[-1].whole
+    assert list_cluster_conditions(trapped)[-1].is_fault_free
     assert find_last_heal_time_ns(trapped) == 8
 
 
@@ -110,15 +110,15 @@ def test_who_died_in_a_trap_while_it_was_paused_is_not_paused_when_it_is_started
         (7, "stop-crash-point", None),
         (8, "stop-crash-point", {"nodes": ["n1"]}),
     )
-    assert list_cluster_conditions(trapped)[-1].whole
+    assert list_cluster_conditions(trapped)[-1].is_fault_free
     assert find_last_heal_time_ns(trapped) == 8
 
 
 def test_while_packets_are_lost_nobody_knows_who_hears_whom() -> None:
     lossy = history((1, "start-network", {"links": "all", "lost": 0.5}), (2, "start-network", {"links": []}))
-    assert not list_cluster_conditions(lossy)[-1].whole
-    assert list(list_cluster_conditions(lossy)[0].components(NODES)) == [frozenset(NODES)]
-    assert list(list_cluster_conditions(lossy)[-1].components(NODES)) == []
+    assert not list_cluster_conditions(lossy)[-1].is_fault_free
+    assert list(list_cluster_conditions(lossy)[0].find_connected_components(NODES)) == [frozenset(NODES)]
+    assert list(list_cluster_conditions(lossy)[-1].find_connected_components(NODES)) == []
 
 
 def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing() -> None:
@@ -126,7 +126,7 @@ def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing
     full = {"nodes": ["n1"], "condition": "full"}
     assert list_cluster_conditions(history((1, "start-disk", ["one", "slow"]), (2, "start-disk", slow)))[
         -1
-    ].whole
+    ].is_fault_free
     assert (
         find_last_heal_time_ns(history((1, "start-disk", ["one", "full"]), (2, "start-disk", full))) is None
     )
@@ -213,7 +213,7 @@ def test_a_fault_ends_with_whatever_undoes_it() -> None:
         ("pause", 11, 20),
         ("kill", 21, 30),
     ]
-    assert [(one.begin_ns, one.end_ns) for one in list_cluster_conditions(both) if not one.whole] == [
+    assert [(one.begin_ns, one.end_ns) for one in list_cluster_conditions(both) if not one.is_fault_free] == [
         (11, 20),
         (21, 30),
     ]

@@ -8,7 +8,11 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, GeneratorError, Operation
-from splitbrain.harness.generator.simulate import filter_invocations, perfect, quick
+from splitbrain.harness.generator.simulate import (
+    filter_invocations,
+    simulate_instant_successes,
+    simulate_successes,
+)
 from splitbrain.harness.history import Op
 
 READ = Operation("read")
@@ -20,18 +24,18 @@ def fs(events: list[Op]) -> list[str]:
 
 
 def test_none_does_nothing() -> None:
-    assert quick(None) == []
+    assert simulate_instant_successes(None) == []
 
 
 def test_an_operation_happens_once_at_the_present_time_on_a_free_process() -> None:
-    (invocation, completion) = perfect(gen.clients(READ), latency=10)
+    (invocation, completion) = simulate_successes(gen.clients(READ), latency=10)
     assert (invocation.type, invocation.time, invocation.f) == ("invoke", 0, "read")
     assert (completion.type, completion.time, completion.process) == ("ok", 10, invocation.process)
 
 
 def test_an_operation_waits_for_its_process() -> None:
     """Two operations for process 1: the second begins when the first is over."""
-    events = perfect([Operation("a", process=1), Operation("b", process=1)], latency=10)
+    events = simulate_successes([Operation("a", process=1), Operation("b", process=1)], latency=10)
     assert [(event.f, event.type, event.time) for event in events] == [
         ("a", "invoke", 0),
         ("a", "ok", 10),
@@ -41,17 +45,22 @@ def test_an_operation_waits_for_its_process() -> None:
 
 
 def test_an_operation_waits_for_its_time() -> None:
-    assert perfect(Operation("a", time=77))[0].time == 77
+    assert simulate_successes(Operation("a", time=77))[0].time == 77
 
 
 def test_an_iterable_is_its_elements_one_after_another() -> None:
-    assert fs(quick([READ, [WRITE, READ], None, WRITE])) == ["read", "write", "read", "write"]
+    assert fs(simulate_instant_successes([READ, [WRITE, READ], None, WRITE])) == [
+        "read",
+        "write",
+        "read",
+        "write",
+    ]
 
 
 def test_an_endless_iterator_is_read_no_further_than_needed() -> None:
     numbers = itertools.count()
     source = gen.limit(3, (Operation("write", number) for number in numbers))
-    assert [event.value for event in filter_invocations(quick(source))] == [0, 1, 2]
+    assert [event.value for event in filter_invocations(simulate_instant_successes(source))] == [0, 1, 2]
     assert next(numbers) <= 4
 
 
@@ -68,20 +77,24 @@ def test_an_iterator_is_a_value_that_can_be_asked_again() -> None:
 
 def test_a_function_is_called_again_and_again_until_it_returns_none() -> None:
     left = iter([READ, [WRITE, WRITE], None])
-    assert fs(perfect(gen.clients(lambda: next(left)), concurrency=1)) == ["read", "write", "write"]
+    assert fs(simulate_successes(gen.clients(lambda: next(left)), concurrency=1)) == [
+        "read",
+        "write",
+        "write",
+    ]
 
 
 def test_a_function_may_take_the_context() -> None:
     def now(context: Context) -> Operation:
         return Operation("now", context.time)
 
-    events = filter_invocations(perfect(gen.clients(gen.limit(4, now)), latency=10, concurrency=1))
+    events = filter_invocations(simulate_successes(gen.clients(gen.limit(4, now)), latency=10, concurrency=1))
     assert [event.value for event in events] == [0, 10, 20, 30]
 
 
 def test_a_function_that_only_returns_exhausted_generators_is_an_error() -> None:
     with pytest.raises(GeneratorError, match="1000 exhausted"):
-        quick(list)
+        simulate_instant_successes(list)
 
 
 def test_a_function_of_two_arguments_is_an_error() -> None:
@@ -97,4 +110,4 @@ def test_a_string_or_dictionary_is_an_error() -> None:
 
 def test_pending_for_ever_is_an_error_in_a_simulation() -> None:
     with pytest.raises(GeneratorError, match="pending forever"):
-        quick(lambda: PENDING)
+        simulate_instant_successes(lambda: PENDING)

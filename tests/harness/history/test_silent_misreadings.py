@@ -5,14 +5,14 @@ import json
 import pytest
 
 from splitbrain.harness.history import BrokenHistory, csv_text
-from splitbrain.harness.history.formats import ReadOptions, read_with
+from splitbrain.harness.history.formats import ReadOptions, read_with_options
 
 
 @pytest.fixture
 def load(tmp_path):
     def run(text, **options):
         (tmp_path / "history").write_text(text)
-        return read_with(tmp_path / "history", ReadOptions(**options))
+        return read_with_options(tmp_path / "history", ReadOptions(**options))
 
     return run
 

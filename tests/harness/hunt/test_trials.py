@@ -17,7 +17,7 @@ from splitbrain.harness.systems import Exemption, Promise
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.nemesis import list_unsurvivable_factories
+from splitbrain.nemesis import list_unsurvivable_fault_factories
 
 SIMULATED = ["--world=sim"]
 OWN = ["--world=memory", "--system=own_store:Store"]
@@ -73,7 +73,7 @@ def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path)
     assert len({tuple(get_option_value(one, "setting")) for one in options}) > 20
     kinds = [{name.partition(":")[0] for name in trial.nemesis.split(",")} for trial in trials]
     assert {"kill", "partition", "pause", "membership", "maintenance"} <= set().union(*kinds)
-    assert not set().union(*kinds) & list_unsurvivable_factories().keys()
+    assert not set().union(*kinds) & list_unsurvivable_fault_factories().keys()
     assert max(map(len, kinds)) <= 5
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from random import Random
 
-from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.options import NIGHTLY
 
 FIRST = datetime.fromisoformat("2024-01-01T22:00:00")
@@ -14,7 +14,7 @@ WORKLOADS = ("register", "set", "session", "watch", "append", "wr", "gossip")
 BUGS = ("Acknowledged writes were lost", "Stale reads", "Replicas have diverged", "Did not recover")
 
 
-def runs(nights: int) -> Iterator[Digest]:
+def runs(nights: int) -> Iterator[RunSummary]:
     """Every workload under every nemesis each night. A tenth of the nights brings a bug that goes on for some
     nights, and comes in half of its runs."""
     random = Random(1)
@@ -27,7 +27,7 @@ def runs(nights: int) -> Iterator[Digest]:
         for number, (workload, nemesis) in enumerate(plan):
             here = [name for name, (until, where) in bugs.items() if until > night and plan[number] in where]
             shown = tuple(here) if random.random() < 0.5 else ()
-            yield Digest(
+            yield RunSummary(
                 run=f"{workload}-{nemesis}/{began + timedelta(minutes=number):%Y%m%dT%H%M%S}",
                 night=f"{began:%Y%m%dT%H%M%S}",
                 system="proconsul",

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness.index import digests, nights, words
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
-from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.store import Outcome
@@ -66,8 +66,9 @@ def history(outcomes: str, workload: str = "set") -> list[Night]:
         outcome: Outcome = {"x": "invalid", ".": "valid", "?": "unknown"}[letter]  # type: ignore[assignment]
         symptoms = {"x": (LOST,), ".": (), "?": ("No answer",)}[letter]
         name = f"202603{number + 1:02}T220000"
-        run = Digest(run=f"set/{name}", night=name, system="s", world="w", workload=workload, nemesis="kill",
-                     outcome=outcome, symptoms=symptoms, version=f"1.{number}")  # fmt: skip
+        run = RunSummary(run=f"set/{name}", night=name, system="s", world="w", workload=workload,
+                         nemesis="kill", outcome=outcome, symptoms=symptoms,
+                         version=f"1.{number}")  # fmt: skip
         found.append(Night(name, [run]))
     return found
 
@@ -212,7 +213,7 @@ def look(nights_: Nights) -> nights.StoreSnapshot:
 
 
 def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_nights: Nights) -> None:
-    with digests.open_locked(six_nights.root) as kept:
+    with digests.open_locked_digest_file(six_nights.root) as kept:
         before = nights.read_store(six_nights.root, kept)
     for folder in six_nights.root.glob("*-*/202603*"):
         six_nights.delete(folder)
@@ -223,12 +224,12 @@ def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_night
 
 
 def test_a_line_that_was_cut_short_is_written_again(six_nights: Nights) -> None:
-    with digests.open_locked(six_nights.root) as kept:
+    with digests.open_locked_digest_file(six_nights.root) as kept:
         nights.read_store(six_nights.root, kept)
     file = six_nights.root / digests.FILE
     whole = file.read_bytes()
     file.write_bytes(whole[:-40])
-    with digests.open_locked(six_nights.root) as kept:
+    with digests.open_locked_digest_file(six_nights.root) as kept:
         assert len(kept.by_run) == 23
         nights.read_store(six_nights.root, kept)
     assert len(digests.read(six_nights.root)) == 24

@@ -15,7 +15,7 @@ import numba
 import pytest
 from numba.core import event
 
-from splitbrain.harness.kernels.cache import _STATES_KEPT, COMPILING_MESSAGE, Compilation
+from splitbrain.harness.kernels.cache import _STATES_KEPT, COMPILING_MESSAGE, CompilationTimeTracker
 from splitbrain.harness.kernels.sources import SOURCES
 
 pytestmark = pytest.mark.xdist_group("compilation")  # a process that has loaded Numba is dear
@@ -35,7 +35,7 @@ def outer_of(inner: object) -> object:
 
 
 def test_compilation_is_told_once_and_timed() -> None:
-    heard, told = Compilation(), list[str]()
+    heard, told = CompilationTimeTracker(), list[str]()
     heard.tell = told.append
 
     @numba.njit

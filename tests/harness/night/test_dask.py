@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.simulation.sweep import Plan, SeedResult, SweepTotals, sweep
+from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals, sweep
 from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
 from tests.support.night_command import begin, last, plan
@@ -98,7 +98,10 @@ def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
         seen.append(seed.seed)
 
     tally = sweep(
-        Plan(workloads=("register",), nemesis="none", time_limit=1.0), range(48), on=address, on_seed=on_seed
+        SweepPlan(workloads=("register",), nemesis="none", time_limit=1.0),
+        range(48),
+        on=address,
+        on_seed=on_seed,
     )
     assert sorted(seen) == [*range(48)]
     assert tally.outcomes == {"valid": 48}

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from splitbrain.harness.night.dask import RemoteWorker, Result
+from splitbrain.harness.night.dask import DaskJobResult, RemoteWorker
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 
@@ -27,7 +27,7 @@ def receive(root, members, folder="run"):
     runs = [RunRecord(folder=folder)]
     entry = EntryRecord(system="memory", world="memory", workload="set", nemesis="none", seed=7, runs=runs)
     future = Future()
-    future.set_result(msgspec.msgpack.encode(Result(entry, packed.getvalue())))
+    future.set_result(msgspec.msgpack.encode(DaskJobResult(entry, packed.getvalue())))
     worker = RemoteWorker(
         SimpleNamespace(submit=lambda *_, **__: future), Job(entry=entry, store=str(root), seconds=1)
     )

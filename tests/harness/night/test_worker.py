@@ -39,7 +39,7 @@ def test_a_worker_of_a_background_job_can_be_interrupted(tmp_path):
     job = Job(entry=entry, store=str(tmp_path), seconds=60, trial=TrialContext(known_causes=[], events={}))
     handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
-        worker = process.Process(job, tmp_path / "output")
+        worker = process.LocalWorkerProcess(job, tmp_path / "output")
     finally:
         signal.signal(signal.SIGINT, handler)
     assert worker.receive_update().runs
@@ -64,6 +64,6 @@ def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
     job = Job(
         entry=plan.build_entry(parse_options(["--world=sim"]), "set", 1), store=str(tmp_path), seconds=60
     )
-    worker = process.Process(job, tmp_path / "output")
+    worker = process.LocalWorkerProcess(job, tmp_path / "output")
     worker._process.kill()
     assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")

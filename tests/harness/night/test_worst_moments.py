@@ -22,7 +22,7 @@ from splitbrain.harness import cli
 from splitbrain.harness.cli import night as command_line
 from splitbrain.harness.index import nights as index_nights
 from splitbrain.harness.night import order
-from splitbrain.harness.night.dask import RemoteWorker, Result
+from splitbrain.harness.night.dask import DaskJobResult, RemoteWorker
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store import StoreError
@@ -137,7 +137,9 @@ def remote(root: Path, *folders: str) -> RemoteWorker:
             archive.addfile(tarfile.TarInfo(f"{folder}/test.json"), io.BytesIO())
     runs = [RunRecord(folder=folder, outcome="valid") for folder in folders]
     future: Future[bytes] = Future()
-    future.set_result(msgspec.msgpack.encode(Result(entry(state="done", runs=runs), packed.getvalue())))
+    future.set_result(
+        msgspec.msgpack.encode(DaskJobResult(entry(state="done", runs=runs), packed.getvalue()))
+    )
     client: Any = SimpleNamespace(submit=lambda *_, **__: future)
     return RemoteWorker(client, Job(entry=entry(), store=str(root), seconds=1))
 

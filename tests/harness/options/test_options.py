@@ -113,7 +113,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
 
     assert swept == [msgspec.structs.replace(again, started="", command=[])]
     assert again.drawn
-    assert spec_from(again.command[len(rerun.build_command_prefix()) :]) == spec_of(again)
+    assert spec_from(again.command[len(rerun.build_splitbrain_test_argv()) :]) == spec_of(again)
     field = ROWS[name].field
     typed = getattr(spec_from([f"--{key}={value}" for key, value in keys.items()]), field)
     if name == "setting":

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness.history import Op, encode
-from splitbrain.harness.store import MarkRecord, ProblemRecord, Results, TestRecord
+from splitbrain.harness.store import FaultChartStyleRecord, ProblemRecord, Results, TestRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 
 STARTED = datetime.fromisoformat("2026-11-24T10:00:00.000+01:00")
@@ -21,8 +21,10 @@ SECOND = 1_000_000_000
 SETUP_SECONDS = 3
 _CONCURRENCY = 10
 _MARKS = [
-    MarkRecord(name="partition", start=["start-partition"], stop=["stop-partition"], colour="#8172b3"),
-    MarkRecord(name="kill", start=["start-kill"], stop=["stop-kill"], colour="#c44e52"),
+    FaultChartStyleRecord(
+        name="partition", start=["start-partition"], stop=["stop-partition"], colour="#8172b3"
+    ),
+    FaultChartStyleRecord(name="kill", start=["start-kill"], stop=["stop-kill"], colour="#c44e52"),
 ]
 
 

@@ -15,7 +15,7 @@ from splitbrain.harness import cli, registry, store
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.execution import execute
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import TestRecord
 
 ADAPTER = """
@@ -40,7 +40,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def ran(folder: Path, workload: str = "set") -> tuple[Path, TestRecord]:
     """A run that loses writes."""
-    plan = Plan(workloads=(workload,), nemesis="none", system="somebodys_own:Store", rate=200.0,
+    plan = SweepPlan(workloads=(workload,), nemesis="none", system="somebodys_own:Store", rate=200.0,
                 time_limit=0.5, extra={"fault": "lose-writes"})  # fmt: skip
     record = msgspec.structs.replace(plan.record(workload, seed=1), world="memory")
     world = registry.create_world("memory")

@@ -8,11 +8,11 @@ import numpy as np
 
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import series
-from splitbrain.harness.store import MarkRecord
+from splitbrain.harness.store import FaultChartStyleRecord
 
 S = 1_000_000_000
 NODES = ("n1", "n2", "n3")
-MARKS = [MarkRecord(name="kill", start=["start-kill"], stop=["stop-kill"], colour="#c44e52")]
+MARKS = [FaultChartStyleRecord(name="kill", start=["start-kill"], stop=["stop-kill"], colour="#c44e52")]
 
 
 def history(*rows: tuple[float, str, int | str, str, Any, str | None]) -> History:

@@ -9,8 +9,8 @@ import time
 import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.kernels.cache import HEARD, Compilation
-from splitbrain.harness.run.progress import Progress, show_compilation_progress
+from splitbrain.harness.kernels.cache import HEARD, CompilationTimeTracker
+from splitbrain.harness.run.progress import ProgressDisplay, show_compilation_progress
 from splitbrain.harness.test import Mark
 
 
@@ -33,7 +33,7 @@ def test_a_narrow_terminal_has_the_figures_that_matter_most(
     monkeypatch.setenv("COLUMNS", str(columns))
     monkeypatch.setenv("TERM", "xterm")
     mark = Mark("partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "red")
-    progress = Progress("register-partition", (mark,), Terminal())
+    progress = ProgressDisplay("register-partition", (mark,), Terminal())
     progress.phase("main")
     progress.event(Op(0, 0, "invoke", 0, "read"))
     progress.event(Op(1, 1, "ok", 0, "read"))
@@ -53,7 +53,7 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
     terminal = Terminal()
     with monkeypatch.context() as beginning, pytest.raises(KeyboardInterrupt):
         beginning.setattr("rich.live._RefreshThread.start", interrupted)
-        with Progress("register", (), terminal).show_status_line():
+        with ProgressDisplay("register", (), terminal).show_status_line():
             pass
     assert terminal.getvalue().rfind("\x1b[?25h") > terminal.getvalue().rfind("\x1b[?25l") >= 0
 
@@ -80,7 +80,7 @@ def test_nobody_is_told_of_kernels_whose_file_is_closed() -> None:
     with io.StringIO() as file, show_compilation_progress("run", file):
         assert HEARD.tell is not before
     assert HEARD.tell is before
-    heard = Compilation()
+    heard = CompilationTimeTracker()
     heard.tell = lambda line: print(line, file=file)
     heard.on_start()
     heard.on_end()

@@ -8,17 +8,19 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 
 Play = Callable[..., SimulatedRun]
 
 
 @pytest.fixture(scope="session")
 def play() -> Play:
-    """Runs what a seed draws: `play("register", "partition", 7)`; keywords are `Plan`'s."""
+    """Runs what a seed draws: `play("register", "partition", 7)`; keywords are `SweepPlan`'s."""
 
     def played(workload: str, nemesis: str, seed: int, **fields: Any) -> SimulatedRun:
         fields = {"time_limit": 15.0, **fields}
-        return simulate_seed(Plan(workloads=(workload,), nemesis=nemesis, **fields).record(workload, seed))
+        return simulate_seed(
+            SweepPlan(workloads=(workload,), nemesis=nemesis, **fields).record(workload, seed)
+        )
 
     return played

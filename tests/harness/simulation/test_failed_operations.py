@@ -12,7 +12,7 @@ from splitbrain.harness.simulation.scenario import read, simulate
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
 from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt, auxiliary, get_unfinished_attempt
-from splitbrain.harness.worlds.sim.ledger import INVARIANT, Ledger
+from splitbrain.harness.worlds.sim.ledger import INVARIANT, WriteTracker
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.simulation.watch import Watch
@@ -38,7 +38,7 @@ def complete(attempt, type_):
 @pytest.mark.parametrize("effect_first", [True, False])
 def test_an_effect_counts_before_and_after_the_failure(effect_first):
     found = []
-    ledger = Ledger(found.append)
+    ledger = WriteTracker(found.append)
     attempt = request(ledger, "x")
     steps = [lambda: complete(attempt, "fail"), lambda: ledger.record_effect("x", 1, "n1 applied it")]
     for step in reversed(steps) if effect_first else steps:
@@ -51,7 +51,7 @@ def test_an_effect_counts_before_and_after_the_failure(effect_first):
 @pytest.mark.parametrize("other", ["ok", "info", "open", "own"])
 def test_an_equal_request_that_did_not_fail_explains_one_effect(other):
     found = []
-    ledger = Ledger(found.append)
+    ledger = WriteTracker(found.append)
     complete(request(ledger, "x"), "fail")
     if other == "own":
         ledger.record_internal_request("x")

@@ -5,11 +5,11 @@ import pytest
 
 from benchmarks.verdicts import client_events, draw_run, run_twice
 from splitbrain.harness.simulation import scenario
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 
 
 def record(workload, seed, **fields):
-    return Plan(workloads=(workload,), rate=10.0, **fields).record(workload, seed)
+    return SweepPlan(workloads=(workload,), rate=10.0, **fields).record(workload, seed)
 
 
 def assert_repeats(run):

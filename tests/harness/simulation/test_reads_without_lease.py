@@ -2,11 +2,11 @@
 
 import msgspec
 
-from splitbrain.harness.simulation.sweep import Plan, run_seed
+from splitbrain.harness.simulation.sweep import SweepPlan, run_seed
 
 # With a slow disk, a new leader takes long to apply the entries that its predecessor acknowledged. Without a
 # lease, it serves reads from its old state meanwhile. About every second seed shows that.
-PLAN = Plan(
+PLAN = SweepPlan(
     workloads=("register",),
     nemesis="disk,kill",
     system="proconsul",

@@ -17,11 +17,11 @@ FIGURE_8 = Path(__file__).parents[2] / "support" / "mutants" / "found" / "Commit
 
 
 @pytest.fixture(scope="module")
-def steps(tmp_path_factory: pytest.TempPathFactory) -> list[protocol_trace.Step]:
+def steps(tmp_path_factory: pytest.TempPathFactory) -> list[protocol_trace.ProtocolEvent]:
     return list(protocol_trace.read(replay(read(FIGURE_8), "sim", tmp_path_factory.mktemp("store"))[0]))
 
 
-def test_figure_8_can_be_read_off_the_steps(steps: list[protocol_trace.Step]) -> None:
+def test_figure_8_can_be_read_off_the_steps(steps: list[protocol_trace.ProtocolEvent]) -> None:
     """A leader commits an entry of an earlier term, and the next one has another entry there."""
     servers = [step for step in steps if step.role]
     guilty = next(
@@ -37,7 +37,9 @@ def test_figure_8_can_be_read_off_the_steps(steps: list[protocol_trace.Step]) ->
     assert later.terms[guilty.commit - later.last - 1] != committed
 
 
-def test_a_message_arrives_or_was_lost_where_its_link_was_cut(steps: list[protocol_trace.Step]) -> None:
+def test_a_message_arrives_or_was_lost_where_its_link_was_cut(
+    steps: list[protocol_trace.ProtocolEvent],
+) -> None:
     messages = [step for step in steps if step.to]
     assert {step.about for step in messages} == {"vote", "log", "gossip"}
     assert all(step.arrived > step.at for step in messages if step.arrived is not None)

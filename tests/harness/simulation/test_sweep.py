@@ -19,8 +19,8 @@ from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.scenario import Fault, Scenario, read, simulate, simulate_seed
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.simulation.sweep import (
-    Plan,
     SeedResult,
+    SweepPlan,
     SweepTotals,
     count_faults,
     parse_seeds,
@@ -48,7 +48,7 @@ them."""
 def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     """Every workload, every fault: no violation, and no lost liveness."""
     seeds = campaigns.seeds(0, 1000) if campaigns.IS_NIGHTLY else BY_DAY
-    plan = Plan(workloads=WORKLOADS, time_limit=15.0)
+    plan = SweepPlan(workloads=WORKLOADS, time_limit=15.0)
     if not campaigns.IS_NIGHTLY:  # few operations beside many faults find more than many do
         plan = msgspec.structs.replace(plan, time_limit=6.0, rate=20.0)
     tally = sweep(plan, seeds, jobs=None if campaigns.IS_NIGHTLY else 1, failures=tmp_path)
@@ -71,14 +71,16 @@ def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
 @pytest.mark.parametrize("workload", ["register", "set", "session"])
 def test_stale_reads_break_no_promise(workload: str) -> None:
     """The promise of `session` named no model, and so its reads were held to a staleness of 0 s."""
-    plan = Plan(workloads=(workload,), reads="stale", nemesis="partition", time_limit=10.0, rate=40.0)
+    plan = SweepPlan(workloads=(workload,), reads="stale", nemesis="partition", time_limit=10.0, rate=40.0)
     run = run_seed(plan, workload, 0)
     assert run.failure is None, run.summary
 
 
 def test_failures_are_kept_as_scenarios_that_fail_again(tmp_path: Path) -> None:
 
-    plan = Plan(workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0)
+    plan = SweepPlan(
+        workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0
+    )
     tally = sweep(plan, range(2), jobs=1, failures=tmp_path)
     assert {failure: len(seeds) for failure, seeds in tally.failures.items()} == {"invalid: Equal States": 2}
     for seed in range(2):
@@ -87,7 +89,7 @@ def test_failures_are_kept_as_scenarios_that_fail_again(tmp_path: Path) -> None:
 
 
 def test_what_is_allowed_is_no_failure_and_is_told_and_kept_all_the_same(tmp_path: Path) -> None:
-    plan = Plan(
+    plan = SweepPlan(
         workloads=("register",), nemesis="partition", reads="stale", nodes=3, servers=3, time_limit=8.0
     )
     tally = sweep(plan, range(1), jobs=1, failures=tmp_path)
@@ -121,7 +123,9 @@ def test_the_death_of_a_worker_is_the_failure_of_its_seed_alone(
 ) -> None:
     agent = tmp_path / "dying.py"
     agent.write_text(DYING)
-    plan = Plan(workloads=("register",), nemesis="none", agent=["python", str(agent), when], time_limit=1.0)
+    plan = SweepPlan(
+        workloads=("register",), nemesis="none", agent=["python", str(agent), when], time_limit=1.0
+    )
     tally = sweep(plan, range(2), jobs=2)
     found = {failure: sorted(seed.seed for seed in seeds) for failure, seeds in tally.failures.items()}
     assert found == {failure: [0, 1]}
@@ -130,14 +134,16 @@ def test_the_death_of_a_worker_is_the_failure_of_its_seed_alone(
 def test_processes_that_have_done_their_part_have_successors(monkeypatch: pytest.MonkeyPatch) -> None:
     """They grew by some megabytes a run, without end."""
     monkeypatch.setattr("splitbrain.harness.simulation.sweep.RUNS_PER_PROCESS", 1)
-    plan = Plan(workloads=("register",), nemesis="none", time_limit=1.0, rate=20.0)
+    plan = SweepPlan(workloads=("register",), nemesis="none", time_limit=1.0, rate=20.0)
     assert sweep(plan, range(5), jobs=2).outcomes == {"valid": 5}
 
 
 def test_a_scenario_that_cannot_be_written_does_not_end_the_sweep(tmp_path: Path) -> None:
 
     (tmp_path / "file").touch()
-    plan = Plan(workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0)
+    plan = SweepPlan(
+        workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0
+    )
     tally = sweep(plan, range(2), jobs=1, failures=tmp_path / "file" / "failures")
     assert [len(seeds) for seeds in tally.failures.values()] == [2]
     assert tally.kept == 0 and len(tally.lost) == 2
@@ -180,7 +186,7 @@ def test_ctrl_c_is_heard_even_in_a_finalizer() -> None:
         Finalized()
 
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # another test's may be there
-    plan, tally = Plan(workloads=("register",), nemesis="none", time_limit=1.0), SweepTotals()
+    plan, tally = SweepPlan(workloads=("register",), nemesis="none", time_limit=1.0), SweepTotals()
     with pytest.raises(KeyboardInterrupt):
         sweep(plan, range(5), jobs=1, on_seed=on_seed, tally=tally)
     signal.signal(signal.SIGINT, before)
@@ -208,7 +214,7 @@ def test_a_fault_that_hit_nobody_is_not_among_those_that_were_count_faults() -> 
 
 def test_what_cannot_be_set_up_is_no_valid_seed() -> None:
     broken = run_seed(
-        Plan(workloads=("register",), agent=["python", "/nowhere.py"], time_limit=2.0), "register", 0
+        SweepPlan(workloads=("register",), agent=["python", "/nowhere.py"], time_limit=2.0), "register", 0
     )
     assert broken.outcome == "setup failed"
     assert "/nowhere.py" in broken.summary
@@ -295,7 +301,7 @@ def exit_code(arguments: list[str]) -> Any:
 
 def test_a_majority_recovers_without_the_rest() -> None:
     """Some seeds demand it: the others are taken out after the heal, and come back."""
-    plan = Plan(workloads=("register",), time_limit=3.0, rate=20.0)
+    plan = SweepPlan(workloads=("register",), time_limit=3.0, rate=20.0)
     records = (plan.record("register", seed) for seed in range(100))
     played = simulate_seed(
         next(record for record in records if assembly.build_test(record).nemesis.core is not None)
@@ -340,7 +346,7 @@ def _works(pid: str) -> bool:
 def test_without_a_workload_it_sweeps_those_that_are_promised(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    plans: list[Plan] = []
+    plans: list[SweepPlan] = []
     monkeypatch.setattr(
         "splitbrain.harness.simulation.sweep.sweep", lambda plan, *_, **__: plans.append(plan)
     )

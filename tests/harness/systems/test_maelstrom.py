@@ -21,8 +21,8 @@ from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.store import Results, protocol_trace, read_results
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.client import Client
-from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
-from splitbrain.harness.systems.maelstrom.services import Services
+from splitbrain.harness.systems.maelstrom.journal import MessageJournal, RelayClock
+from splitbrain.harness.systems.maelstrom.services import BuiltInServices
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import SetupError
 from splitbrain.workloads.echo import EchoChecker
@@ -177,7 +177,7 @@ def test_a_wrong_setting_is_told_with_the_right_ones() -> None:
 
 
 def test_the_journal_puts_the_clocks_of_nodes_on_one_time_line() -> None:
-    journal, one, other = Journal(), Clock(), Clock()
+    journal, one, other = MessageJournal(), RelayClock(), RelayClock()
     journal.record_delivery("a", other.observe_timestamp(502.0, now=2.0))
     journal.record_send("a", one.observe_timestamp(101.0, now=2.5), "n1", "n2", "its report was slow")
     journal.record_send("b", one.observe_timestamp(103.0, now=3.0), "n1", "n2", "lost")
@@ -196,7 +196,7 @@ def test_a_node_that_tells_them_again_keeps_every_promise(tmp_path: Path, worklo
 
 
 def test_a_sequential_store_goes_only_forward_and_may_be_behind() -> None:
-    services = Services()
+    services = BuiltInServices()
 
     def ask(service: str, node: str, type_: str, **fields: Any) -> dict[str, Any]:
         return services.handle_request(service, node, {"type": type_, "msg_id": 1, "key": "x", **fields})
@@ -214,7 +214,7 @@ def test_a_sequential_store_goes_only_forward_and_may_be_behind() -> None:
 
 
 def test_services_treat_missing_fields_and_equality_as_maelstrom_does() -> None:
-    services = Services()
+    services = BuiltInServices()
 
     def ask(type_: str, **fields: Any) -> dict[str, Any]:
         return services.handle_request("lin-kv", "n1", {"type": type_, "key": "x", **fields})
@@ -237,7 +237,7 @@ def test_services_treat_missing_fields_and_equality_as_maelstrom_does() -> None:
     ],
 )
 def test_only_a_change_is_a_barrier_in_seq_kv(request_: dict[str, Any], is_barrier: bool) -> None:
-    services, lags = Services(), []
+    services, lags = BuiltInServices(), []
     for round_ in range(20):
 
         def ask(node: str, **body: Any) -> dict[str, Any]:

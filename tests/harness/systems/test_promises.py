@@ -154,7 +154,7 @@ def duplicate_after(kind: str) -> History:
 @pytest.mark.parametrize(("kind", "valid"), [("kill", "allowed"), ("pause", "invalid")])
 def test_a_stored_run_is_judged_by_its_exemptions(told: bool, kind: str, valid: str) -> None:
     record = record_of("--system=postgres --nodes=1 --setting=synchronous_commit=off", "ids")
-    record = assembly.complete_record(
+    record = assembly.add_metadata_to_record(
         record, assembly.build_test(record), SimpleNamespace(capabilities=frozenset())
     )
     stored = msgspec.json.decode(msgspec.json.encode(record), type=type(record))

@@ -257,7 +257,7 @@ def test_who_is_reading_a_clock_that_is_set_again_has_read_it_before_also_when_p
         vdso.patch(reader.pid, Skew(1.0), 0)
         with ptrace.stop_thread(reader.pid):
             while not vdso._is_at_unsafe_instruction(reader.pid, reader.pid):
-                ptrace.run(reader.pid, step=True)
+                ptrace.resume_until_next_stop(reader.pid, step=True)
             reader.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, reader.pid, os.WSTOPPED)
         vdso.patch(reader.pid, Skew(2.0), 0)

@@ -174,7 +174,7 @@ def test_a_round_trip_is_measured_only_where_no_helper_can_have_been_on_the_way(
     play.run(waited_ns)
     payload = CoordinateCache("other", random.Random(5)).encode_ack_payload()
     play.receive(Ack(ping.sequence, payload), source=ping.node)
-    assert (play.core.coordinate_of(ping.node) is not None) == counts
+    assert (play.core.get_member_coordinate(ping.node) is not None) == counts
     assert (play.core.coordinate.distance_to(play.core.coordinate) > 0.001) == counts
 
 
@@ -230,7 +230,7 @@ def test_old_peers_get_no_stream_ping_no_nack_request_and_no_checksum() -> None:
     assert requests
     assert not any(request.nack for request in requests)
     assert not play.streams
-    assert not any(packet.data[0] == wire.Kind.CRC for packet in play.packets)
+    assert not any(packet.data[0] == wire.MessageKind.CRC for packet in play.packets)
 
 
 # --- awareness (Lifeguard section IV.A)
@@ -416,7 +416,9 @@ def test_the_other_sides_refusal_is_passed_on() -> None:
 def test_a_push_pull_is_answered_with_what_we_knew_before_it() -> None:
     """memberlist net.go `handleConn`: first our state, then the merge."""
     play = Play("b")
-    theirs = wire.NodeState("z", bytes((10, 0, 0, 26)), 7946, b"\xff\x80", 1, wire.State.ALIVE, VERSIONS)
+    theirs = wire.NodeState(
+        "z", bytes((10, 0, 0, 26)), 7946, b"\xff\x80", 1, wire.MemberState.ALIVE, VERSIONS
+    )
     reply = StreamReader().feed(
         play.core.on_stream_request(PushPull(True, (theirs,), b""), address("z"), play.now_ns)
     )

@@ -10,10 +10,10 @@ from splitbrain.impl.gossip import (
     LOCAL,
     Gossip,
     MalformedMessage,
+    PayloadTooLarge,
     Query,
     QueryResult,
     SendDatagram,
-    TooLarge,
     queries,
     wire,
 )
@@ -125,5 +125,5 @@ def test_what_is_lost_on_the_way_comes_by_way_of_others_if_that_is_wanted() -> N
 
 
 def test_a_question_that_is_too_long_is_refused() -> None:
-    with pytest.raises(TooLarge, match="1024 are allowed"):
+    with pytest.raises(PayloadTooLarge, match="1024 are allowed"):
         agent().send_query("who", bytes(1000), 0, 1)

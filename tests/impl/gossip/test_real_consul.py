@@ -19,7 +19,7 @@ from pathlib import Path
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import LOCAL, Address, Gossip, JoinFinished, OpenStream, Query, keys
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
-from splitbrain.impl.server.keyring import PoolKeys
+from splitbrain.impl.server.keyring import GossipKeyring
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import build_lan_tags
 from tests.support import recordings
@@ -81,7 +81,7 @@ async def one_pool(tmp_path: Path, heard: Heard) -> AsyncIterator[tuple[ConsulAg
     ports = replace(ports, network=Tap(ports, heard))
     address = (f"{subnet}.2", 8301)
     core = Gossip("ours", address, build_lan_tags(CONFIG), LOCAL, source, ports.clock.monotonic_ns())
-    ours = Pool(core, ports, address, _ignore, _ignore, "lan", PoolKeys(CONFIG, ports, "lan"))
+    ours = Pool(core, ports, address, _ignore, _ignore, "lan", GossipKeyring(CONFIG, ports, "lan"))
     try:
         await consul.start()
         await ours.open()
@@ -123,7 +123,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
     ours = next(address for address, _ in heard if address != consul)
     core = Gossip("ours", ours, build_lan_tags(CONFIG), LOCAL, random.Random(1), 0)
     with contextlib.closing(SystemDisk(tmp_path)) as disk:
-        pool_keys = PoolKeys(CONFIG, make_system_ports(disk), "lan")
+        pool_keys = GossipKeyring(CONFIG, make_system_ports(disk), "lan")
         await pool_keys.load_or_create_keyring()
         joins, queries = [], []
         for address, data in heard:
@@ -140,7 +140,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
                     report = await pool_keys.handle_keyring_query(effect.name, effect.payload)
                     queries.append((effect.name, report.succeeded))
     assert joins == ["", ""]
-    assert core.member("real").tags["role"] == "consul"
+    assert core.get_member("real").tags["role"] == "consul"
     assert queries == [(name, True) for name in (keys.INSTALL, keys.USE, keys.REMOVE, keys.LIST)]
     assert json.loads((tmp_path / "serf/local.keyring").read_text()) == [NEW]
 

@@ -19,7 +19,7 @@ import pytest
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import LOCAL, Gossip, LeaveFinished, MemberChanged, UserEvent, keys
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
-from splitbrain.impl.server.keyring import PoolKeys
+from splitbrain.impl.server.keyring import GossipKeyring
 from splitbrain.impl.server.pool import Pool
 
 SERF = shutil.which("serf")
@@ -144,7 +144,7 @@ def test_real_agents_see_us_alive_with_our_tags_and_we_see_them_with_theirs(sock
                 assert seen["status"] == "alive"
                 assert seen["tags"] == {"role": "test", "weight": "7"}
                 assert seen["protocol"] == {"max": 5, "min": 2, "version": 5}
-                ours_seen = ours.core.member(agent.name)
+                ours_seen = ours.core.get_member(agent.name)
                 assert ours_seen.tags == {"of": agent.name}
                 assert ours_seen.versions == (1, 5, 2, 2, 5, 5)
 
@@ -226,7 +226,7 @@ def test_a_real_agent_knows_how_far_we_are_and_we_know_how_far_it_is(socket_agen
             said = False, ""
             async with asyncio.timeout(20):
                 while not said[0] or any(
-                    ours.core.coordinate_of(one.name) is None for one in (first, second)
+                    ours.core.get_member_coordinate(one.name) is None for one in (first, second)
                 ):
                     await asyncio.sleep(0.1)
                     said = await first.tried("rtt", "ours", "first")
@@ -265,7 +265,7 @@ async def encrypted_pool(tmp_path: Path) -> AsyncIterator[tuple[SerfAgent, Pool]
     config = AgentConfig(node_name="ours", node_id="", encrypt=OLD)
     address = (f"{SUBNET}.3", 7946)
     core = Gossip("ours", address, {}, LOCAL, random.Random(1), ports.clock.monotonic_ns())
-    ours = Pool(core, ports, address, _ignore, _ignore, "lan", PoolKeys(config, ports, "lan"))
+    ours = Pool(core, ports, address, _ignore, _ignore, "lan", GossipKeyring(config, ports, "lan"))
     try:
         await serf.start("-encrypt", OLD)
         await ours.open()
@@ -293,7 +293,9 @@ def test_real_agents_exchange_our_keys_and_we_theirs(tmp_path: Path) -> None:
             assert [b64encode(key).decode() for key in ours.keys.keyring.keys] == [NEW, OLD]
             answers = await ours.query(keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0)
             assert answers.asked == 2
-            reports = {name: keys.decode_report(payload) for name, payload in answers.payloads.items()}
+            reports = {
+                name: keys.decode_keyring_response(payload) for name, payload in answers.payloads.items()
+            }
             assert reports == {"ours": keys.KeyringResponse(True), "serf": keys.KeyringResponse(True)}
             listed = await serf.run("keys", "-list")
             assert re.search(f"{NEW} +\\[2/2]", listed) and OLD not in listed

@@ -22,7 +22,7 @@ def test_agents_that_were_acquainted_agree_and_own_what_they_change() -> None:
     pool = _pool(1)
     assert pool.all_agree()
     pool.input("n1", lambda core, now_ns: core.set_tags({"role": "other"}, now_ns))
-    first, second = pool.core("n1").member("n1"), pool.core("n2").member("n1")
+    first, second = pool.core("n1").get_member("n1"), pool.core("n2").get_member("n1")
     assert first is not None and second is not None
     assert (first.tags, second.tags) == ({"role": "other"}, {"role": "test"}), "the news is still to come"
 

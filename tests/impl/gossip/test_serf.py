@@ -15,7 +15,7 @@ from splitbrain.impl.gossip import (
     LeaveFinished,
     LogWarning,
     MemberChanged,
-    TooLarge,
+    PayloadTooLarge,
     UserEvent,
     serf_messages,
     wire,
@@ -173,7 +173,7 @@ def test_who_died_comes_back_at_its_address_above_its_old_incarnation(down_secon
     pool.run_until(pool.all_agree, 60 * SECOND)
     pool.run(5 * SECOND)
     for observer in ("n1", "n2", "n3"):
-        member = pool.core(observer).member("n4")
+        member = pool.core(observer).get_member("n4")
         assert member is not None
         assert member.tags == {"life": "second"}
 
@@ -256,7 +256,7 @@ def test_new_tags_reach_everyone() -> None:
     pool.input("n2", lambda core, now_ns: core.set_tags({"role": "server", "port": "8300"}, now_ns))
     pool.run_until(lambda: len(pool.changes("updated", "n2")) == 5, 5 * SECOND)
     for name in names:
-        member = pool.core(name).member("n2")
+        member = pool.core(name).get_member("n2")
         assert member is not None
         assert member.tags == {"role": "server", "port": "8300"}
 
@@ -273,7 +273,7 @@ def test_who_has_left_has_no_new_tags() -> None:
 
 def test_tags_that_do_not_fit_and_names_that_cannot_be_are_refused() -> None:
     core = Pool(1).start("n1")
-    with pytest.raises(TooLarge, match="512 are allowed"):
+    with pytest.raises(PayloadTooLarge, match="512 are allowed"):
         core.set_tags({"long": "x" * 512}, 0)
     for name in ("", "x" * 129, "tab\t"):
         with pytest.raises(InvalidName):
@@ -318,7 +318,7 @@ def test_user_events_from_before_a_join_are_not_delivered() -> None:
 
 def test_a_user_event_that_does_not_fit_is_refused() -> None:
     core = Pool(1).start("n1")
-    with pytest.raises(TooLarge, match="512 are allowed"):
+    with pytest.raises(PayloadTooLarge, match="512 are allowed"):
         core.send_user_event("name", b"x" * 500, False, 0)
     core.send_user_event("name", b"x" * 400, False, 0)
 
@@ -342,14 +342,14 @@ def test_somebody_elses_name_that_is_not_wanted_says_nothing_of_ours() -> None:
     pool.start_joined(2)
     core = pool.core("n1")
     core.reject_members = lambda news: dict.fromkeys(news, "of another datacenter")
-    known = core.member("n2")
+    known = core.get_member("n2")
     assert known is not None
 
     def claimed(address: bytes) -> str:
         """What n1 thinks of n2 once an n2 with other tags is alive at the address."""
         alive = wire.Alive(7, "n2", address, known.address[1], serf_messages.encode_tags({}), known.versions)
         core.on_datagram(wire.encode(alive), ("10.9.9.9", 7946), pool.now_ns)
-        member = core.member("n2")
+        member = core.get_member("n2")
         assert member is not None
         return member.status
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from splitbrain.impl.gossip import LAN, Address, Config, Gossip, LogWarning, MemberChanged, SendDatagram, wire
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.gossip.suspicion import Suspicion
-from splitbrain.impl.gossip.wire import Alive, Dead, NodeState, PushPull, State, Suspect
+from splitbrain.impl.gossip.wire import Alive, Dead, MemberState, NodeState, PushPull, Suspect
 
 VERSIONS = (1, 5, 2, 2, 5, 5)
 B = ("10.0.0.2", 7946)
@@ -35,7 +35,7 @@ def tell(core: Gossip, *news: wire.PacketMessage, now_ns: int = 0) -> None:
 
 
 def merge(
-    core: Gossip, state: State, incarnation: int, node: str = "b", last: int = 2, now_ns: int = 0
+    core: Gossip, state: MemberState, incarnation: int, node: str = "b", last: int = 2, now_ns: int = 0
 ) -> None:
     """The same as news, through a push/pull."""
     nodes = (NodeState(node, bytes((10, 0, 0, last)), 7946, b"\xff\x80", incarnation, state, VERSIONS),)
@@ -43,14 +43,14 @@ def merge(
 
 
 def belief(core: Gossip, name: str = "b") -> str:
-    member = core.member(name)
+    member = core.get_member(name)
     if member is None:
         return "unknown"
     return f"{'suspect' if member.suspect else member.status} {member.incarnation}"
 
 
 def address(core: Gossip) -> Address:
-    member = core.member("b")
+    member = core.get_member("b")
     assert member is not None
     return member.address
 
@@ -142,7 +142,7 @@ def test_known_incarnations_never_go_back_and_the_dead_do_not_return_without_a_n
     known, gone = 0, False
     for make, incarnation in news:
         tell(core, make(incarnation))
-        member = core.member("b")
+        member = core.get_member("b")
         if member is None:
             continue
         assert member.incarnation >= known
@@ -238,7 +238,7 @@ def test_a_first_confirmation_is_told_on_and_a_repeated_one_is_not() -> None:
 
 
 def ours(core: Gossip) -> int:
-    member = core.member("a")
+    member = core.get_member("a")
     assert member is not None
     return member.incarnation
 
@@ -269,7 +269,7 @@ def test_no_single_word_makes_an_accusation_final(forged: wire.PacketMessage) ->
     core = agent()
     tell(core, alive(1), forged)
     for _ in range(3):
-        member = core.member("b")
+        member = core.get_member("b")
         assert member is not None
         tell(core, suspect(member.incarnation), alive(member.incarnation + 1))
         assert belief(core) == f"alive {member.incarnation + 1}"
@@ -283,7 +283,7 @@ def test_we_can_refute_though_we_were_accused_at_the_last_incarnation() -> None:
     tell(core, Suspect(LAST, "a", "c"))
     assert ours(core) == LAST
     for _ in range(3):
-        member = other.member("b")
+        member = other.get_member("b")
         assert member is not None
         tell(other, suspect(member.incarnation))
         gossiped(core)
@@ -321,21 +321,21 @@ def test_a_push_pull_that_says_dead_only_makes_suspect() -> None:
     """memberlist state.go `mergeState`: the other side of a healed partition holds everyone here for dead."""
     core = agent()
     tell(core, alive(1))
-    merge(core, State.DEAD, 1)
+    merge(core, MemberState.DEAD, 1)
     assert belief(core) == "suspect 1"
 
 
 def test_a_push_pull_that_says_left_is_believed() -> None:
     core = agent()
     tell(core, alive(1))
-    merge(core, State.LEFT, 1)
+    merge(core, MemberState.LEFT, 1)
     assert belief(core) == "left 1"
 
 
 def test_a_push_pull_with_members_that_we_could_not_understand_is_refused_whole() -> None:
     """memberlist state.go `verifyProtocol`."""
     core = agent()
-    stranger = NodeState("b", bytes((10, 0, 0, 2)), 7946, b"", 1, State.ALIVE, (1, 5, 2, 0, 0, 0))
+    stranger = NodeState("b", bytes((10, 0, 0, 2)), 7946, b"", 1, MemberState.ALIVE, (1, 5, 2, 0, 0, 0))
     core.on_stream_request(PushPull(True, (stranger,), b""), B, 0)
     assert belief(core) == "unknown"
     assert "delegate protocol version" in _warning(core)

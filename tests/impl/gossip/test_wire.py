@@ -11,7 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.impl.gossip import MalformedMessage, StreamReader, serf_messages, stream, wire
-from splitbrain.impl.gossip.serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, UserState
+from splitbrain.impl.gossip.serf_messages import (
+    EventBucket,
+    EventMessage,
+    JoinIntent,
+    LeaveIntent,
+    SerfPushPullState,
+)
 
 u32 = st.integers(0, 0xFFFF_FFFF)
 u16 = st.integers(0, 0xFFFF)
@@ -36,7 +42,7 @@ packet_messages = st.one_of(
     users,
 )
 node_states = st.builds(
-    wire.NodeState, names, addresses, u16, metas, u32, st.sampled_from(wire.State), versions
+    wire.NodeState, names, addresses, u16, metas, u32, st.sampled_from(wire.MemberState), versions
 )
 push_pulls = st.builds(
     wire.PushPull, st.booleans(), st.lists(node_states, max_size=5).map(tuple), st.binary(max_size=99)
@@ -234,7 +240,7 @@ def test_serf_messages_are_read_as_they_were_written(message: serf_messages.Mess
 
 @given(
     st.builds(
-        UserState,
+        SerfPushPullState,
         u64,
         st.dictionaries(names, u64, max_size=5),
         st.lists(names, max_size=5).map(tuple),
@@ -251,7 +257,7 @@ def test_serf_messages_are_read_as_they_were_written(message: serf_messages.Mess
         u64,
     )
 )
-def test_serfs_part_of_a_push_pull_is_read_as_it_was_written(state: UserState) -> None:
+def test_serfs_part_of_a_push_pull_is_read_as_it_was_written(state: SerfPushPullState) -> None:
     assert serf_messages.decode_state(serf_messages.encode_state(state)) == state
 
 
@@ -267,7 +273,9 @@ def test_meta_data_of_agents_before_tags_are_a_role() -> None:
 
 def test_only_members_of_ordinary_length_are_remembered() -> None:
     """A peer could else fill the memory with fields that nobody knows."""
-    state = wire.NodeState("n1", bytes((10, 0, 0, 1)), 8301, b"", 1, wire.State.ALIVE, (1, 5, 2, 2, 5, 4))
+    state = wire.NodeState(
+        "n1", bytes((10, 0, 0, 1)), 8301, b"", 1, wire.MemberState.ALIVE, (1, 5, 2, 2, 5, 4)
+    )
     short = wire.encode_node_state(state)
     fields = msgpack.unpackb(short, raw=True) | {b"Unknown": b"x" * wire.CACHED_NODE_BYTES_MAX}
     long = msgpack.packb(fields, use_bin_type=False)

@@ -20,11 +20,19 @@ from splitbrain.impl.http.application import Application
 from splitbrain.impl.ports import Address
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.records import NodeCoordinate
-from splitbrain.impl.requests import DEFAULT, FailureCode, Identity, Options, Reply, Request, RequestFailed
+from splitbrain.impl.requests import (
+    DEFAULT,
+    FailureCode,
+    Options,
+    Reply,
+    Request,
+    RequestFailed,
+    ServerIdentity,
+)
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.driver import Observers
+from splitbrain.impl.server.driver import DriverCallbacks
 from splitbrain.impl.state import Command, Query, encode_command
-from splitbrain.impl.telemetry.samples import Samples
+from splitbrain.impl.telemetry.samples import MetricAggregates
 from splitbrain.impl.tls.settings import TlsContexts
 from tests.support import states
 
@@ -66,7 +74,7 @@ class FakeAgent:
         self.ids = 0
         self.joined: list[str] = []
         self.forced: list[tuple[str, bool]] = []
-        self._samples = Samples()
+        self._samples = MetricAggregates()
         self.pending_coordinates: dict[str, NodeCoordinate] = {}
         """What nodes have told the leader."""
         tags = {"role": "consul", "dc": "dc1", "id": "s1", "port": "8300"}
@@ -98,7 +106,7 @@ class FakeAgent:
         peers = (Server("s1", "10.0.0.1:8300"), Server("s2", "10.0.0.2:8300"))
         return SimpleNamespace(leader="s1", configuration=Configuration(peers), term_at=lambda index: 2)
 
-    def new_id(self) -> str:
+    def generate_uuid(self) -> str:
         self.ids += 1
         return f"00000000-0000-4000-8000-{self.ids:012}"
 
@@ -118,14 +126,14 @@ class FakeAgent:
             machine=self.machine,
             propose=self._propose,
             session_renewals={},
-            observers=Observers(),
+            observers=DriverCallbacks(),
             pending_coordinates=self.pending_coordinates,
             has_lease=lambda: True,
             read_barrier=barrier,
             leader_contact_age_ns=lambda: 0,
         )
 
-    def server_names(self) -> dict[str, str]:
+    def get_server_names(self) -> dict[str, str]:
         return {"s1": "n1"}
 
     def now_ns(self) -> int:
@@ -137,10 +145,10 @@ class FakeAgent:
     async def resolve_token(self, token: str) -> Authorizer:
         return UNLIMITED
 
-    def identity(self) -> Identity:
-        return Identity(self.config.node_id, self.config.datacenter, "", (), 0)
+    def identity(self) -> ServerIdentity:
+        return ServerIdentity(self.config.node_id, self.config.datacenter, "", (), 0)
 
-    def address_of(self, server: str) -> Address | None:
+    def find_server_address(self, server: str) -> Address | None:
         return ("10.0.0.1", 8300)
 
     def fire_event(self, name: str, payload: bytes) -> None:
@@ -173,7 +181,7 @@ class FakeAgent:
         self.forced.append((name, prune))
 
     @property
-    def samples(self) -> Samples:
+    def samples(self) -> MetricAggregates:
         return self._samples
 
     def stats(self) -> dict[str, dict[str, str]]:
@@ -185,7 +193,7 @@ class FakeAgent:
     def counters(self) -> dict[str, int]:
         return {"consul.rpc.request": 5}
 
-    def wall_time(self) -> str:
+    def format_wall_time(self) -> str:
         return "2026-01-01T00:00:00+00:00"
 
 

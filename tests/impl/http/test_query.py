@@ -12,7 +12,11 @@ import pytest
 
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
 from splitbrain.impl.features.coordinate import WriteCoordinates
-from splitbrain.impl.features.query.execution import Execute, ExecuteParameters, ExecuteRemote
+from splitbrain.impl.features.query.execution import (
+    ExecutePreparedQuery,
+    ExecuteRemoteQuery,
+    ExecutionParameters,
+)
 from splitbrain.impl.features.sessions import Create, Destroy, Session
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.records import NodeCoordinate
@@ -225,7 +229,7 @@ class Datacenters(FakeAgent):
     async def request(self, request: Request[Any], options: Options) -> Reply[Any]:
         if not options.datacenter:
             return await super().request(request, options)
-        assert isinstance(request, ExecuteRemote), "who is asked for another datacenter does not ask on"
+        assert isinstance(request, ExecuteRemoteQuery), "who is asked for another datacenter does not ask on"
         self.asked_there.append(options.datacenter)
         other = FakeAgent()
         found = self.there[options.datacenter]
@@ -279,5 +283,7 @@ def test_nobody_else_is_asked_while_somebody_is_well_here() -> None:
     api = Api(Datacenters({"dc2": "x"}))
     put(api, Register(Node("a", address="10.0.0.1"), (Service("a", "web", "web"),)))
     define(api, Failover={"NearestN": 1})
-    reply = asyncio.run(Execute(ExecuteParameters("q", "a", "", "chance"), DEFAULT).execute(api.agent))
+    reply = asyncio.run(
+        ExecutePreparedQuery(ExecutionParameters("q", "a", "", "chance"), DEFAULT).execute(api.agent)
+    )
     assert reply.result is not None and (reply.result.datacenter, reply.result.failovers) == ("dc1", 0)

@@ -15,7 +15,7 @@ import pytest
 from splitbrain.impl.features import TABLES, snapshot
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
+from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, BrokenArchive, pack, unpack
 from splitbrain.impl.requests import FailureCode, RequestFailed
 from splitbrain.impl.state import encode_command
 from tests.support import states
@@ -109,7 +109,10 @@ def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed(
 
     async def restore() -> None:
         await snapshot.restore(
-            await pack(Meta(1, 1, 0), states.empty().view().encode_chunks()), TABLES, "id", apply
+            await pack(ArchiveMetadata(1, 1, 0), states.empty().capture_view().encode_chunks()),
+            TABLES,
+            "id",
+            apply,
         )
 
     with pytest.raises(RequestFailed) as caught:
@@ -228,7 +231,7 @@ def test_a_state_that_contradicts_itself_is_not_restored(api: Any) -> None:
     machine = states.empty()
     machine.restore(api.agent.machine.snapshot())
     machine.store[NODES].remove(machine.last_applied, "n1")
-    archive = asyncio.run(pack(Meta(1, 1, 0), machine.view().encode_chunks()))
+    archive = asyncio.run(pack(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks()))
     answer = api("PUT", "/v1/snapshot", archive)
     assert (answer.status, b"refers to a missing node" in answer.body) == (500, True), answer.body
     assert put(api, "/v1/catalog/deregister", {"Node": "n1"}) is True

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.features.txn import Operation, Read, Transaction
+from splitbrain.impl.features.txn import Operation, ReadOnlyTransaction, Transaction
 from splitbrain.impl.requests import Options
 
 
@@ -56,7 +56,7 @@ def test_a_conflict_is_409_with_every_failure_and_its_number(api: Any) -> None:
 def test_what_only_reads_is_a_query_with_a_querys_consistency_and_does_not_wait(api: Any) -> None:
     answer = txn(api, {"Verb": "get-or-empty", "Key": "a"}, query="?stale&index=7&wait=1s")
     options = Options(consistency="stale", wait_ns=1_000_000_000)
-    assert api.agent.requests == [Read((Operation("get-or-empty", "a"),))]
+    assert api.agent.requests == [ReadOnlyTransaction((Operation("get-or-empty", "a"),))]
     assert api.agent.options == options
     assert json.loads(answer.body)["Results"][0]["KV"]["ModifyIndex"] == 0
     assert (answer.headers["x-consul-knownleader"], answer.headers["x-consul-lastcontact"]) == ("true", "7")

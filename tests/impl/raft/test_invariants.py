@@ -28,13 +28,13 @@ from splitbrain.impl.simulation.raft.cores import (
     make_leader,
 )
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated, RaftInvariants
-from splitbrain.impl.simulation.raft.settings import Setting
+from splitbrain.impl.simulation.raft.settings import SimulationParameters
 
 
 @pytest.fixture
 def cluster() -> Cluster:
     """Three servers, a leader, and a few entries that everybody has applied."""
-    cluster = Cluster(1, Setting(servers=3))
+    cluster = Cluster(1, SimulationParameters(servers=3))
     cluster.advance_time(1000 * MILLISECOND_NS)
     server = cluster.servers[cluster.get_current_leader().id]
     for number in range(5):

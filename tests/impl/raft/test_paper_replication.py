@@ -23,7 +23,7 @@ from splitbrain.impl.simulation.raft.cores import (
     make_follower,
     make_leader,
 )
-from splitbrain.impl.simulation.raft.settings import Faults, Setting
+from splitbrain.impl.simulation.raft.settings import Faults, SimulationParameters
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
 LATER = 10 * Config().heartbeat_timeout_ns
@@ -387,7 +387,7 @@ def test_a_leader_never_changes_its_own_log_but_at_the_end() -> None:
 
 def test_messages_that_come_twice_do_no_harm() -> None:
     """5.5: "Raft RPCs are idempotent, so this causes no harm." Each message of a run is delivered twice."""
-    simulation = Simulation(1, Setting(servers=3, faults=Faults(duplication=1.0)))
+    simulation = Simulation(1, SimulationParameters(servers=3, faults=Faults(duplication=1.0)))
     simulation.run(10**9)
     simulation.heal_and_check_liveness(10**9)
     assert simulation.committed_index > 100

@@ -26,7 +26,7 @@ from splitbrain.impl.simulation.raft.settings import (
     Faults,
     PowerCut,
     RecordKind,
-    Setting,
+    SimulationParameters,
     draw_swarm_setting,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
@@ -35,7 +35,7 @@ from tests.support import campaigns
 ROOT = Path(__file__).parents[3]
 
 
-def simulate(seed: int, setting: Setting) -> Simulation:
+def simulate(seed: int, setting: SimulationParameters) -> Simulation:
     """Two seconds of faults (twenty election timeouts), then at most five to converge."""
     simulation = Simulation(seed, setting)
     simulation.run(2000 * MILLISECOND_NS)
@@ -43,7 +43,7 @@ def simulate(seed: int, setting: Setting) -> Simulation:
     return simulation
 
 
-def mixture(seed: int) -> Setting:
+def mixture(seed: int) -> SimulationParameters:
     return draw_swarm_setting(Random(f"{seed} swarm"))
 
 
@@ -67,7 +67,7 @@ def chance(*values: float) -> st.SearchStrategy[float]:
 
 
 SETTINGS = st.builds(
-    Setting,
+    SimulationParameters,
     servers=st.sampled_from([3, 4, 5]),
     nonvoters=st.integers(0, 1),
     spares=st.integers(0, 2),
@@ -109,13 +109,13 @@ SETTINGS = st.builds(
     suppress_health_check=[HealthCheck.too_slow],
 )
 @given(seed=st.integers(0, 2**32), setting=SETTINGS)
-def test_every_promise_holds_under_any_faults(seed: int, setting: Setting) -> None:
+def test_every_promise_holds_under_any_faults(seed: int, setting: SimulationParameters) -> None:
     simulate(seed, setting)
 
 
 def test_a_healthy_cluster_gets_work_done() -> None:
     """Without faults there is one election, and everything asked for is done."""
-    simulation = simulate(1, Setting(servers=5))
+    simulation = simulate(1, SimulationParameters(servers=5))
     assert len(simulation.invariants.leaders) == 1
     assert simulation.committed_index > 1000
     assert simulation.reached["reads"] > 200
@@ -147,7 +147,9 @@ def test_a_run_is_the_same_in_another_process_with_another_hash_seed() -> None:
 
 def test_one_fault_less_leaves_the_other_draws_as_they_were() -> None:
     """So that taking faults away one by one is a way to find out which of them matter."""
-    setting = Setting(servers=3, faults=Faults(crash_interval_ns=300 * MILLISECOND_NS, partitions=4))
+    setting = SimulationParameters(
+        servers=3, faults=Faults(crash_interval_ns=300 * MILLISECOND_NS, partitions=4)
+    )
     fewer = replace(setting, faults=replace(setting.faults, partitions=0))
     crashes = []
     for each in (setting, fewer):
@@ -166,11 +168,11 @@ def test_a_cluster_that_cannot_converge_is_found_out() -> None:
             self.cut([("1", "2"), ("2", "1")])
 
     with pytest.raises(PropertyViolated, match="Liveness"):
-        Unhealable(1, Setting(servers=2)).heal_and_check_liveness(1000 * MILLISECOND_NS)
+        Unhealable(1, SimulationParameters(servers=2)).heal_and_check_liveness(1000 * MILLISECOND_NS)
 
 
 def test_messages_that_beget_messages_are_found_out() -> None:
-    simulation = Simulation(1, Setting(servers=3))
+    simulation = Simulation(1, SimulationParameters(servers=3))
 
     def twice(subject: object, argument: object) -> None:
         for _ in range(2):

@@ -12,15 +12,15 @@ import pytest
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features import catalog, kv, mesh, txn
 from splitbrain.impl.features.acl import endpoints
-from splitbrain.impl.features.acl.changes import Link, PutToken
+from splitbrain.impl.features.acl.changes import PolicyOrRoleLink, PutToken
 from splitbrain.impl.features.acl.leader_requests import (
     RESET_FILE,
-    BootstrapTokens,
+    BootstrapAcls,
     DeleteToken,
     SetToken,
 )
 from splitbrain.impl.features.acl.rows import TOKENS, Token
-from splitbrain.impl.features.query.execution import ExecuteLocal, ExecuteParameters
+from splitbrain.impl.features.query.execution import ExecuteLocalQuery, ExecutionParameters
 from splitbrain.impl.features.query.rows import PreparedQuery, Put, ServiceQuery
 from splitbrain.impl.requests import Options, RequestFailed
 from splitbrain.impl.settings.load import load
@@ -114,7 +114,7 @@ async def test_nobody_is_told_the_token_that_a_prepared_query_has(
         await ready(running, eventually)
         query = PreparedQuery(ACCESSOR, "web", token=ROOT, service=ServiceQuery("consul"))
         assert await ask(running["s1"], Put(query, is_new=True)) == ""
-        found = await ask(running["c1"], ExecuteLocal(ExecuteParameters("web", "", "", "")), "")
+        found = await ask(running["c1"], ExecuteLocalQuery(ExecutionParameters("web", "", "", "")), "")
         assert (len(found.instances), found.query.token) == (1, "")
 
 
@@ -152,7 +152,7 @@ async def test_nobody_sends_the_commands_of_the_log_from_outside(
     async with cluster(1, 1, acl=DENY) as running:
         await ready(running, eventually)
         forged = PutToken(
-            Token(ACCESSOR, SECRET), (Link("00000000-0000-0000-0000-000000000001"),), is_new=True
+            Token(ACCESSOR, SECRET), (PolicyOrRoleLink("00000000-0000-0000-0000-000000000001"),), is_new=True
         )
         root = mesh.PutRootCertificate(
             mesh.RootCertificate("dc1", "a certificate whose key somebody has kept")
@@ -168,11 +168,11 @@ async def test_a_lost_first_token_is_replaced_by_whoever_has_the_leaders_disk(
         await ready(running, eventually)
         server = running["s1"]
         with pytest.raises(RequestFailed, match="no longer allowed") as caught:
-            await ask(server, BootstrapTokens(ACCESSOR, SECRET), "")
+            await ask(server, BootstrapAcls(ACCESSOR, SECRET), "")
         file = server.directory / RESET_FILE
         file.write_text(str(caught.value).rpartition(" ")[2].rstrip(")"))
         server.agent._ports.disk._listed.add(RESET_FILE)  # type: ignore[attr-defined]
-        await ask(server, BootstrapTokens(ACCESSOR, SECRET), "")
+        await ask(server, BootstrapAcls(ACCESSOR, SECRET), "")
         assert (await server.agent.resolve_token(SECRET)).is_allowed(Access.WRITE, "acl")
         assert not file.exists()
 
@@ -198,7 +198,7 @@ async def test_a_service_is_in_the_catalog_if_its_registrar_may_write_it(
         client = running["c1"]
         await make_token(running["s1"], 'service "web" { policy = "write" }')
         for name in ("db", "web"):
-            await client.agent.local.register(catalog.Service("c1", name, name), (), SECRET)
+            await client.agent.local.register_service(catalog.Service("c1", name, name), (), SECRET)
 
         async def is_there() -> bool:
             return len(await ask(client, catalog.ListInstances("web"))) == 1

@@ -15,7 +15,7 @@ from splitbrain.impl.features.kv import Acquire
 from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, expire_sessions
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.requests import Options, RequestFailed
-from splitbrain.impl.server.driver import Observers
+from splitbrain.impl.server.driver import DriverCallbacks
 from tests.support import states
 
 pytestmark = pytest.mark.anyio
@@ -138,7 +138,7 @@ async def test_a_renewal_that_comes_too_late_is_not_heard() -> None:
     machine = states.empty()
     machine.store[SESSIONS].put(1, Session("one", "n1", ttl="10s", ttl_ns=10**10))
     driver = SimpleNamespace(
-        machine=machine, session_renewals={"one": 1}, has_lease=lambda: True, observers=Observers()
+        machine=machine, session_renewals={"one": 1}, has_lease=lambda: True, observers=DriverCallbacks()
     )
     server: Any = SimpleNamespace(driver=driver, now_ns=lambda: 2)
     assert (await Renew("one").execute(server)) is not None

@@ -312,13 +312,13 @@ async def test_a_snapshot_stands_for_the_log_that_it_covers() -> None:
     async with leading(disk) as driver:
         await asyncio.gather(*(driver.propose(set_command(f"key{n}")) for n in range(50)))
         await driver.take_snapshot()
-        assert driver.core.snapshot_index() == driver.machine.last_applied
+        assert driver.core.get_snapshot_index() == driver.machine.last_applied
         await driver.propose(set_command("after"))
     async with running(disk, trailing_entries=0) as driver:
-        assert driver.core.snapshot_index() > 50
+        assert driver.core.get_snapshot_index() > 50
         assert len(driver.machine.store[PAIRS]) == 50, "restored before anything is committed again"
         applied = asyncio.Event()
-        driver.machine.store[PAIRS].watches.on_key("after", applied.set)
+        driver.machine.store[PAIRS].watches.watch_key("after", applied.set)
         async with asyncio.timeout(10):
             await applied.wait()
 
@@ -334,7 +334,7 @@ async def test_a_snapshot_does_not_hold_up_writes() -> None:
             written += 1
         await snapshot
         assert written > 0
-        assert driver.core.snapshot_index() < driver.machine.last_applied
+        assert driver.core.get_snapshot_index() < driver.machine.last_applied
 
 
 async def test_a_snapshot_of_what_is_covered_already_is_not_taken() -> None:
@@ -359,7 +359,7 @@ async def test_no_snapshot_is_taken_when_a_newer_one_of_the_leader_has_just_come
         await eventually(lambda: driver.machine.last_applied == 2, "the entry is applied")
         newer = states.empty()
         newer.apply(10, set_command("key", b"newer"))
-        data = b"".join(newer.view().encode_chunks())
+        data = b"".join(newer.capture_view().encode_chunks())
         configuration = driver.core.configuration
         driver.receive(InstallSnapshot("s2", "s1", 99, 10, 99, configuration, 0, data, done=True))
         await driver.take_snapshot()
@@ -372,7 +372,7 @@ class Preparing(StateMachine):
 
     ready = False
 
-    def prepare(self, index: int, data: bytes) -> Iterator[None] | None:
+    def prepare_long_command(self, index: int, data: bytes) -> Iterator[None] | None:
         return self._steps() if b"long" in data else None
 
     def _steps(self) -> Iterator[None]:
@@ -488,7 +488,7 @@ async def test_the_loss_of_leadership_wakes_those_who_wait_for_a_change() -> Non
     disk = MemoryDisk()
     async with leading(disk) as driver:
         woken = asyncio.Event()
-        driver.machine.store[PAIRS].watches.on_key("key", woken.set)
+        driver.machine.store[PAIRS].watches.watch_key("key", woken.set)
         driver.receive(AppendEntries("s2", "s1", driver.core.term + 1, 0, 0, (), 0, 1, 0))
         async with asyncio.timeout(5):
             await woken.wait()

@@ -15,7 +15,7 @@ from hostile.targets import TARGETS, TRUSTING, call, packet, request, stream
 from splitbrain.impl.features.kv import Get, Set
 from splitbrain.impl.features.snapshot import Restore, RestorePart, StageRestorePart
 from splitbrain.impl.gossip import serf_messages, wire
-from splitbrain.impl.gossip.serf_messages import LAMPORT_MAX, EventMessage, LeaveIntent, UserState
+from splitbrain.impl.gossip.serf_messages import LAMPORT_MAX, EventMessage, LeaveIntent, SerfPushPullState
 from splitbrain.impl.state import encode_command
 from tests.support import states
 
@@ -56,7 +56,7 @@ def test_the_sandbox_notices_a_bug_in_a_handler(server: Sandbox, monkeypatch: py
 def test_the_largest_lamport_time_leaves_gossip_working(server: Sandbox, message: Any) -> None:
     packet(server, wire.encode(wire.User(serf_messages.encode(message))))
     node = wire.NodeState("n2", seeds.ADDRESS, 8301, seeds.TAGS, 1, wire.ALIVE, seeds.VERSIONS)
-    state = serf_messages.encode_state(UserState(1, {"n2": LAMPORT_MAX}, ("n2",), 1, (), 1))
+    state = serf_messages.encode_state(SerfPushPullState(1, {"n2": LAMPORT_MAX}, ("n2",), 1, (), 1))
     for _ in range(2):
         assert b"StatusLTimes" in stream(server, wire.encode(wire.PushPull(False, (node,), state)))
     request(server, b"PUT /v1/event/fire/later\n\n")

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.impl.acl.config import AclConfig, DownPolicy
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.acl.queries import Identity
+from splitbrain.impl.features.acl.queries import ResolvedToken
 from splitbrain.impl.real_ports import SystemDisk
 from splitbrain.impl.requests import Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
@@ -29,7 +29,7 @@ async def test_a_token_that_was_deleted_counts_no_more_even_when_the_servers_go_
 ) -> None:
     acl = AclConfig(enabled=True, default_allows=False, down_policy=down_policy)
     servers = SimpleNamespace(
-        say=Identity("accessor", ('key "a" { policy = "read" }',)), away=False, now_ns=0
+        say=ResolvedToken("accessor", ('key "a" { policy = "read" }',)), away=False, now_ns=0
     )
 
     async def ask(request: Request[Any], options: Options) -> Reply[Any]:

@@ -15,7 +15,7 @@ from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
-from splitbrain.impl.server.keyring import FILES, PoolKeys
+from splitbrain.impl.server.keyring import FILES, GossipKeyring
 from tests.impl.http.conftest import Api
 from tests.support.agents import Node
 from tests.support.wiretap import Tap
@@ -215,12 +215,12 @@ class HeldDisk:
         await self._disk.replace(name, data)
 
 
-def pool_keys(tmp_path: Path, **settings: Any) -> tuple[PoolKeys, HeldDisk]:
+def pool_keys(tmp_path: Path, **settings: Any) -> tuple[GossipKeyring, HeldDisk]:
     disk = SystemDisk(tmp_path / "data")
     held = HeldDisk(disk)
     disk.close()
     config = AgentConfig(node_name="n", node_id="", encrypt=OLD, **settings)
-    return PoolKeys(config, replace(make_system_ports(disk), disk=cast(Any, held)), "lan"), held
+    return GossipKeyring(config, replace(make_system_ports(disk), disk=cast(Any, held)), "lan"), held
 
 
 async def test_a_change_is_on_disk_before_it_counts_and_before_anybody_hears_of_it(tmp_path: Path) -> None:

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.features.feature import Leader
+from splitbrain.impl.features.feature import LeaderContext
 from splitbrain.impl.raft import Role
 from splitbrain.impl.real_ports import SystemClock
-from splitbrain.impl.server.driver import Observers
-from splitbrain.impl.server.leadership import Leadership
+from splitbrain.impl.server.driver import DriverCallbacks
+from splitbrain.impl.server.leadership import LeaderTaskSupervisor
 
 pytestmark = pytest.mark.anyio
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.anyio
 async def test_duties_end_with_the_term_and_begin_anew_in_the_next(eventually: Any) -> None:
     events: list[str] = []
 
-    async def duty(leader: Leader) -> None:
+    async def duty(leader: LeaderContext) -> None:
         term = driver.core.term
         events.append(f"begins in {term}")
         try:
@@ -35,7 +35,7 @@ async def test_duties_end_with_the_term_and_begin_anew_in_the_next(eventually: A
     store = SimpleNamespace(generation=0)
     machine = SimpleNamespace(store=store)
     driver: Any = SimpleNamespace(
-        core=core, machine=machine, observers=Observers(), read_barrier=read_barrier
+        core=core, machine=machine, observers=DriverCallbacks(), read_barrier=read_barrier
     )
 
     def become(role: Role, term: int) -> None:
@@ -43,7 +43,7 @@ async def test_duties_end_with_the_term_and_begin_anew_in_the_next(eventually: A
         for notice in driver.observers.leadership:
             notice()
 
-    leadership = Leadership(driver, SystemClock(), list, [duty])
+    leadership = LeaderTaskSupervisor(driver, SystemClock(), list, [duty])
     try:
         await asyncio.sleep(0)
         assert events == []

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.features.cluster import Autopilot, ConfigureAutopilot
+from splitbrain.impl.features.cluster import AutopilotConfig, ConfigureAutopilot
 from splitbrain.impl.features.operator import (
-    Health,
+    AutopilotServerHealth,
     ListPeers,
-    Peer,
+    RaftPeer,
     RemovePeer,
     TransferLeader,
     compute_failure_tolerance,
@@ -167,13 +167,13 @@ async def test_two_clusters_that_meet_stay_two_and_say_so_once(
     """Each question of the other leader was an error in the log, up to five a second."""
     monkeypatch.setattr(membership, "RECHECK_INTERVAL_NS", 10_000_000)
     asked: Counter[str] = Counter()
-    execute = membership.Identify.execute
+    execute = membership.IdentifyServer.execute
 
-    async def counting(inquiry: membership.Identify, server: Any) -> Any:
+    async def counting(inquiry: membership.IdentifyServer, server: Any) -> Any:
         asked[server.identity().id] += 1
         return await execute(inquiry, server)
 
-    monkeypatch.setattr(membership.Identify, "execute", counting)
+    monkeypatch.setattr(membership.IdentifyServer, "execute", counting)
     async with cluster(0) as c:
         one, other = (c.add_node(name, server=True, bootstrap_expect=1, join=()) for name in ("s1", "s2"))
         await c.start()
@@ -244,7 +244,9 @@ async def test_an_operator_is_told_whether_another_server_leads(role: Role, is_h
 )
 def test_as_many_more_may_fail_as_leave_a_majority(voters: int, healthy: int, more: int) -> None:
     servers = [
-        Health(Peer(f"s{n}", "", "", n == 0, n < voters, 1, True), 0, 1, n < healthy or n == voters)
+        AutopilotServerHealth(
+            RaftPeer(f"s{n}", "", "", n == 0, n < voters, 1, True), 0, 1, n < healthy or n == voters
+        )
         for n in range(voters + 1)
     ]
     assert compute_failure_tolerance(servers) == more, "and who does not vote does not count"
@@ -254,7 +256,9 @@ async def test_the_dead_are_kept_if_the_operator_says_so(cluster: Any, eventuall
     async with cluster(3) as c:
         leader = await c.leader()
         dead = c.followers[0]
-        assert (await leader.agent.request(ConfigureAutopilot(Autopilot(cleanup_dead_servers=False)))).result
+        assert (
+            await leader.agent.request(ConfigureAutopilot(AutopilotConfig(cleanup_dead_servers=False)))
+        ).result
         await dead.stop()
         await eventually(lambda: leader.statuses()[dead.name] == "failed", "it has failed")
         late = c.add_node("s4", server=True, bootstrap_expect=0, join=(1, 2, 3))

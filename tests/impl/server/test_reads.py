@@ -10,7 +10,13 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.features.txn import Operation, OperationError, Outcome, Read, Transaction
+from splitbrain.impl.features.txn import (
+    Operation,
+    OperationError,
+    ReadOnlyTransaction,
+    Transaction,
+    TransactionResult,
+)
 from splitbrain.impl.real_ports import SystemClock
 from splitbrain.impl.requests import Options, RequestFailed
 
@@ -273,7 +279,7 @@ async def test_a_transaction_is_done_by_the_leader_whoever_is_asked(cluster: Any
             assert [pair.key for pair in done.result.pairs] == [f"{number}"]
         failing = Transaction((Operation("get", "missing"), Operation("set", "0")))
         done = await c["c1"].agent.request(failing)
-        assert done.result == Outcome(failures=(OperationError(0, 'key "missing" doesn\'t exist'),))
+        assert done.result == TransactionResult(failures=(OperationError(0, 'key "missing" doesn\'t exist'),))
         assert await c["c1"].get("0") == b"new"
 
 
@@ -286,9 +292,9 @@ async def test_transactions_that_only_read_keep_to_the_consistency_that_they_are
         get = (Operation("get", "key"),)
         await c.isolate(old)
         with pytest.raises(RequestFailed, match=r"^No cluster leader$"):
-            await old.agent.request(Read(get), Options(consistency="consistent"))
+            await old.agent.request(ReadOnlyTransaction(get), Options(consistency="consistent"))
         await eventually(lambda: not old.leads, "its lease runs out")
         with pytest.raises(RequestFailed, match=r"^No cluster leader$"):
-            await old.agent.request(Read(get))
-        stale = await old.agent.request(Read(get), Options(consistency="stale"))
+            await old.agent.request(ReadOnlyTransaction(get))
+        stale = await old.agent.request(ReadOnlyTransaction(get), Options(consistency="stale"))
         assert [pair.value for pair in stale.result.pairs] == [b"old"]

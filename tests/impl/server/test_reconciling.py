@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from splitbrain.impl.features.cluster import Autopilot
+from splitbrain.impl.features.cluster import AutopilotConfig
 from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, RemoveServer, Server
 from splitbrain.impl.server.reconciling import (
     ClusterView,
@@ -71,7 +71,7 @@ def test_the_dead_stay_if_the_operator_wants_them_or_so_many_voters() -> None:
 
 
 HEALTHY = NonVoterHealth(id="d", alive=True, missing=0, silent_ns=0)
-RULES = Autopilot(max_trailing_logs=250, server_stabilization_ns=10 * SECOND_NS)
+RULES = AutopilotConfig(max_trailing_logs=250, server_stabilization_ns=10 * SECOND_NS)
 
 
 @pytest.mark.parametrize(

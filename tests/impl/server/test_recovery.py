@@ -13,7 +13,7 @@ import pytest
 from splitbrain.impl.features.kv import list_keys
 from splitbrain.impl.raft import HardState, RestoredState
 from splitbrain.impl.raft.membership import ERA
-from splitbrain.impl.server.recovery import FILE, InvalidPeersFile, recover
+from splitbrain.impl.server.recovery import FILE, InvalidPeersFile, apply_peers_file_recovery
 
 pytestmark = pytest.mark.anyio
 
@@ -167,10 +167,10 @@ async def test_what_the_operator_said_outlives_a_power_cut() -> None:
         disk: Any = Disk({FILE: b'[{"id": "s1", "address": "127.0.0.1:8300"}]'})
         disk.changes = changes
         with pytest.raises(OSError, match="no power"):
-            await recover(disk, RestoredState(HardState(7)))
+            await apply_peers_file_recovery(disk, RestoredState(HardState(7)))
         disk.changes = 3
         for _ in range(2):
-            recovery = await recover(disk, RestoredState(HardState(7)))
+            recovery = await apply_peers_file_recovery(disk, RestoredState(HardState(7)))
             assert recovery is not None
             assert recovery.configuration.voters == ("s1",)
         assert FILE not in disk
@@ -196,7 +196,7 @@ async def test_what_the_operator_said_counts_once_though_the_power_fails_then() 
             self.removed[name] = self.pop(name)
 
     disk: Any = Disk({FILE: b'[{"id": "s1", "address": "127.0.0.1:8300"}]'})
-    assert await recover(disk, RestoredState(HardState(7))) is not None
+    assert await apply_peers_file_recovery(disk, RestoredState(HardState(7))) is not None
     disk |= disk.removed  # the power has failed
     assert FILE not in disk.names()
 
@@ -257,7 +257,7 @@ async def test_another_recovery_of_the_same_number_is_another_cluster() -> None:
     for ids in (("a", "b", "f"), ("a", "c")):
         peers = [{"id": one, "address": "127.0.0.1:8300"} for one in ids]
         disk: Any = Power({FILE: json.dumps(peers).encode()})
-        recovery = await recover(disk, RestoredState(HardState(7)))
+        recovery = await apply_peers_file_recovery(disk, RestoredState(HardState(7)))
         assert recovery is not None
         terms.append(recovery.term // ERA)
     assert terms[0] != terms[1]
@@ -267,10 +267,10 @@ async def test_who_is_told_twice_is_told_once() -> None:
     """Else who has joined meanwhile would be of another era."""
     peers = json.dumps([{"id": "a", "address": "127.0.0.1:8300"}]).encode()
     disk: Any = Power({FILE: peers})
-    first = await recover(disk, RestoredState(HardState(7)))
+    first = await apply_peers_file_recovery(disk, RestoredState(HardState(7)))
     assert first is not None
     disk[FILE] = peers
-    assert await recover(disk, RestoredState(HardState(first.term + 3))) == first
+    assert await apply_peers_file_recovery(disk, RestoredState(HardState(first.term + 3))) == first
 
 
 class Power(dict[str, bytes]):

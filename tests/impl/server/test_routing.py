@@ -190,7 +190,7 @@ async def test_a_client_agent_does_not_wait_for_a_server_that_gossip_calls_faile
         client = c["c1"]
         await eventually(lambda: len(client.statuses()) == 4, "the client agent sees all")
         await client.put("key", b"value")
-        front = client.agent._servers.first()
+        front = client.agent._servers.get_preferred_server()
         await c.isolate(c[front.name])
         write = asyncio.ensure_future(client.put("other", b"lost"))
         read = asyncio.ensure_future(client.get("key"))
@@ -287,12 +287,12 @@ async def test_a_client_agent_turns_to_another_server_when_its_own_fails(
         client = c["c1"]
         await eventually(lambda: len(client.statuses()) == 4, "the client agent sees all")
         await client.put("key", b"value")
-        front = client.agent._servers.first()
+        front = client.agent._servers.get_preferred_server()
         assert front is not None
         await c[front.name].stop()
         async with asyncio.timeout(10):
             assert await client.get("key") == b"value"
-        assert client.agent._servers.first() != front
+        assert client.agent._servers.get_preferred_server() != front
 
 
 async def test_requests_during_a_graceful_change_of_leadership_only_take_longer(cluster: Any) -> None:

@@ -390,13 +390,13 @@ async def test_who_is_well_again_while_another_goes_stays(
         ill = {"TTL": "1h", "DeregisterCriticalServiceAfter": "1m"}
         for name in ("a", "b"):
             await put(agent, "service/register", {"Name": name, "Check": ill})
-        deregister = agent.local.deregister
+        deregister = agent.local.deregister_service
 
         async def slowly(id_: str) -> None:
             agent.local.update_ttl_check("service:b", "passing", "")
             await deregister(id_)
 
-        monkeypatch.setattr(agent.local, "deregister", slowly)
+        monkeypatch.setattr(agent.local, "deregister_service", slowly)
         long_ago = agent.local._ports.clock.monotonic_ns() - 61 * 10**9
         agent.local._critical_since_ns = dict.fromkeys(("service:a", "service:b"), long_ago)
         await eventually(lambda: "a" not in agent.local.services, "a goes")
@@ -478,7 +478,7 @@ async def test_what_the_disk_does_not_take_has_not_happened(
             for path, content in (("service/deregister/web", None), ("service/register", {"Name": "new"})):
                 assert (await refused(agent, path, content))[0] == 500
             with pytest.raises(OSError, match="No space"):
-                await agent.local.register(Service("c1", "web", "web"), (), "another's token")
+                await agent.local.register_service(Service("c1", "web", "web"), (), "another's token")
         assert agent.local._registration_tokens == {}
         assert (list(agent.local.services), list(agent.local.checks)) == (["web"], ["service:web"])
 

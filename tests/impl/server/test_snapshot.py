@@ -10,7 +10,7 @@ import pytest
 from splitbrain.impl.features import TABLES, catalog, snapshot
 from splitbrain.impl.features.catalog.queries import ListNodes
 from splitbrain.impl.features.kv import Set
-from splitbrain.impl.formats.snapshot_archive import Meta, pack
+from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, pack
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.state import Command, encode_command
 from tests.support import states
@@ -24,7 +24,7 @@ async def foreign(*keys: str) -> bytes:
     register = catalog.Register(catalog.Node("elsewhere", address="10.9.9.9"))
     for index, command in enumerate((register, *(Set(key, b"restored") for key in keys)), 1000):
         machine.apply(index, encode_command(command))
-    return await pack(Meta(machine.last_applied, 7, 0), machine.view().encode_chunks())
+    return await pack(ArchiveMetadata(machine.last_applied, 7, 0), machine.capture_view().encode_chunks())
 
 
 async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(

@@ -20,7 +20,13 @@ from splitbrain.impl.real_ports import make_system_ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import AnnounceDecision
 from splitbrain.impl.settings.files import validate
-from splitbrain.impl.tls.settings import BrokenTls, ProtocolConfig, TlsConfig, TlsContexts, read
+from splitbrain.impl.tls.settings import (
+    InvalidTlsConfig,
+    ProtocolConfig,
+    TlsConfig,
+    TlsContexts,
+    read_tls_config,
+)
 from tests.support.agents import Node
 from tests.support.certificates import Authority
 from tests.support.wiretap import Tap
@@ -232,7 +238,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
 
 def settings(given: dict[str, Any]) -> TlsConfig:
     read_here = validate(given, "here", [])
-    return read(read_here.get)
+    return read_tls_config(read_here.get)
 
 
 def test_a_door_takes_its_own_settings_then_the_defaults_then_the_old_keys() -> None:
@@ -285,11 +291,11 @@ def test_settings_that_would_seem_to_protect_are_refused(ours: Authority, foreig
         ),
     }
     for text, door in wrong.items():
-        with pytest.raises(BrokenTls, match=text):
+        with pytest.raises(InvalidTlsConfig, match=text):
             TlsContexts(TlsConfig(internal_rpc=cast(ProtocolConfig, door())))
-    with pytest.raises(BrokenTls, match="tls_min_version: 'SSLv3' is none of"):
+    with pytest.raises(InvalidTlsConfig, match="tls_min_version: 'SSLv3' is none of"):
         settings({"tls_min_version": "SSLv3"})
-    with pytest.raises(BrokenTls, match="tls_cipher_suites: 'RC4' is none of"):
+    with pytest.raises(InvalidTlsConfig, match="tls_cipher_suites: 'RC4' is none of"):
         settings({"tls_cipher_suites": "RC4"})
 
 

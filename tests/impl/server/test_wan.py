@@ -20,7 +20,7 @@ from splitbrain.harness.systems.clients import Indeterminate
 from splitbrain.harness.systems.consul_client import checked
 from splitbrain.harness.systems.http import Answer
 from splitbrain.impl.dns.answers import respond
-from splitbrain.impl.features.acl.changes import Link
+from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
 from splitbrain.impl.features.acl.leader_requests import DeleteToken, SetToken
 from splitbrain.impl.features.acl.queries import ReadOwnToken
 from splitbrain.impl.features.acl.rows import MANAGEMENT_ID, Token
@@ -31,7 +31,7 @@ from splitbrain.impl.features.datacenters import ListDatacenters
 from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
-from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, ServiceQuery
+from splitbrain.impl.features.query.rows import FailoverPolicy, PreparedQuery, Put, ServiceQuery
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.records import Event
 from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
@@ -132,7 +132,9 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         here = dc1["s1"]
         await here.agent.request(ListDatacenters(), THERE)  # opens the connection
         (there,) = (
-            one for one in dc2.servers if one.host == here.agent.wan.get_server_list("dc2").first().address[0]
+            one
+            for one in dc2.servers
+            if one.host == here.agent.wan.get_server_list("dc2").get_preferred_server().address[0]
         )
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
@@ -169,12 +171,12 @@ async def test_a_server_that_is_gone_is_not_asked_a_second_time(datacenters: Any
         assert here.agent.wan is not None
         servers = here.agent.wan.get_server_list("dc2")
         assert servers is not None
-        first = servers.first()
+        first = servers.get_preferred_server()
         assert first is not None
         gone = next(node for node in dc2.nodes if node.host == first.address[0])
         await gone.stop()
         assert (await here.agent.request(Set("key", b"value"), THERE)).result
-        assert servers.first() != first
+        assert servers.get_preferred_server() != first
 
 
 async def test_where_nobody_answers_that_is_said_at_once(datacenters: Any) -> None:
@@ -321,7 +323,7 @@ async def test_a_service_that_is_not_well_here_is_found_in_another_datacenter(da
         client = dc1["c1"].agent
         web = Register(CatalogNode("far", address="10.9.0.1"), (Service("far", "web", "web", port=80),))
         assert (await client.request(web, THERE)).result == ""
-        query = PreparedQuery("id", "web", service=ServiceQuery("web", Failover(nearest_n=1)))
+        query = PreparedQuery("id", "web", service=ServiceQuery("web", FailoverPolicy(nearest_n=1)))
         assert (await client.request(Put(query, is_new=True))).result == ""
 
         async def found() -> tuple[str, int, list[str]]:
@@ -381,7 +383,7 @@ async def test_a_local_token_is_valid_in_its_own_datacenter_only(datacenters: Ca
         await introduce(dc1, dc2)
         await ready(dc1, eventually)
         await ready(dc2, eventually)
-        local = SetToken(Token(ACCESSOR, SECRET, local=True), (Link(MANAGEMENT_ID),), is_new=True)
+        local = SetToken(Token(ACCESSOR, SECRET, local=True), (PolicyOrRoleLink(MANAGEMENT_ID),), is_new=True)
         await ask(dc1["s1"], local)
         assert await ask(dc1["s1"], Set("a", b"here"), SECRET)
         assert await refused(dc2["s1"], Set("a", b"there"), SECRET) == "ACL not found"

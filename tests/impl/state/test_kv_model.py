@@ -23,7 +23,7 @@ from splitbrain.impl.features.kv import (
     ReapTombstones,
     Set,
 )
-from splitbrain.impl.features.txn import Operation, Outcome, Transaction
+from splitbrain.impl.features.txn import Operation, Transaction, TransactionResult
 from splitbrain.impl.state import AnyCommand, encode_command
 from tests.support import states
 
@@ -64,7 +64,7 @@ class KVComparison(RuleBasedStateMachine):
             self.woken[kind, name] = True
 
         watches = self.state.store[PAIRS].watches
-        register = watches.on_key if kind == "key" else watches.on_prefix
+        register = watches.watch_key if kind == "key" else watches.watch_prefix
         register(name, wake)
 
     def apply(self, command: AnyCommand, expected: bool = True) -> None:
@@ -139,7 +139,7 @@ class KVComparison(RuleBasedStateMachine):
         operations += [Operation("get", "no such key")] * fails
         self.woken.clear()
         outcome = self.state.apply(self.index, encode_command(Transaction(tuple(operations))))
-        assert isinstance(outcome, Outcome)
+        assert isinstance(outcome, TransactionResult)
         assert bool(outcome.failures) is fails
         if fails:
             assert not self.woken
@@ -159,7 +159,7 @@ class KVComparison(RuleBasedStateMachine):
     def skip(self) -> None:
         self.index += 1
         self.woken.clear()
-        self.state.advance(self.index)
+        self.state.advance_last_applied(self.index)
 
     @rule()
     def restore_into_the_same(self) -> None:

@@ -61,12 +61,12 @@ def state() -> StateMachine:
 @pytest.mark.parametrize(("command", "encoded"), COMMANDS)
 def test_the_encoding_of_a_command_is_this(command: AnyCommand, encoded: str) -> None:
     assert encode_command(command).hex() == encoded
-    assert states.empty().decode(bytes.fromhex(encoded)) == command
+    assert states.empty().decode_command(bytes.fromhex(encoded)) == command
 
 
 def test_a_field_of_a_later_version_does_no_harm() -> None:
     later = {"type": "set", "key": "a", "value": b"1", "flags": 0, "colour": "green"}
-    assert states.empty().decode(msgspec.msgpack.encode(later)) == Set("a", b"1")
+    assert states.empty().decode_command(msgspec.msgpack.encode(later)) == Set("a", b"1")
 
 
 GARBLED = [
@@ -96,12 +96,12 @@ def test_no_index_is_applied_twice_or_late(state: StateMachine) -> None:
         with pytest.raises(IndexOutOfOrder):
             state.apply(index, encode_command(Set("a", b"x")))
         with pytest.raises(IndexOutOfOrder):
-            state.advance(index)
+            state.advance_last_applied(index)
     assert state.digest() == before
 
 
 def test_entries_that_are_no_commands_only_move_last_applied(state: StateMachine) -> None:
-    state.advance(9)
+    state.advance_last_applied(9)
     assert (state.last_applied, state.store[PAIRS].index) == (9, 4)
 
 
@@ -120,7 +120,7 @@ def test_a_restored_snapshot_is_the_same_state_with_nothing_left_of_before(state
 
 def test_a_view_stays_as_it_was_while_the_state_machine_goes_on(state: StateMachine) -> None:
     expected = state.snapshot()
-    view = state.view()
+    view = state.capture_view()
     state.apply(5, encode_command(Set("a", b"changed")))
     state.apply(6, encode_command(DeleteTree("")))
     assert view.encode() == expected

@@ -53,12 +53,12 @@ def test_what_is_undone_is_as_it_was_in_all_tables(store: Store) -> None:
         return [(table.index, table.rows()) for table in store.tables]
 
     before = content()
-    store.begin()
+    store.begin_transaction()
     store[ROWS].remove(9, "a")
     store[ROWS].remove_rows_with_prefix(9, "b")
     store[SILENT].put(9, Row("new"))
     store[ROWS].put(9, Row("a"))
-    store.end(keep=False)
+    store.end_transaction(keep=False)
     assert content() == before
 
 

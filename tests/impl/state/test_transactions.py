@@ -9,7 +9,13 @@ import pytest
 
 from splitbrain.impl.features import kv
 from splitbrain.impl.features.kv import PAIRS, TOMBSTONES, Pair, Set
-from splitbrain.impl.features.txn import Operation, OperationError, Outcome, Read, Transaction
+from splitbrain.impl.features.txn import (
+    Operation,
+    OperationError,
+    ReadOnlyTransaction,
+    Transaction,
+    TransactionResult,
+)
 from splitbrain.impl.state import StateMachine, encode_command
 from tests.support import states
 
@@ -23,10 +29,10 @@ def state() -> StateMachine:
     return machine
 
 
-def execute(state: StateMachine, *operations: Operation) -> Outcome:
+def execute(state: StateMachine, *operations: Operation) -> TransactionResult:
     """At the next index."""
     outcome = state.apply(state.last_applied + 1, encode_command(Transaction(operations)))
-    assert isinstance(outcome, Outcome)
+    assert isinstance(outcome, TransactionResult)
     return outcome
 
 
@@ -69,7 +75,7 @@ def test_an_operation_fails_in_consuls_words_and_nothing_of_the_transaction_is_l
         Operation("delete-tree", "b"),
         Operation("set", "b/2", b"again"),
     )
-    assert execute(state, operation, *changes) == Outcome(failures=(OperationError(0, what),))
+    assert execute(state, operation, *changes) == TransactionResult(failures=(OperationError(0, what),))
     assert contents(state) == before
 
 
@@ -83,14 +89,14 @@ def test_operations_after_one_that_fails_run_all_the_same_and_every_failure_is_t
         Operation("get", "c"),
         Operation("check-not-exists", "a"),
     )
-    assert outcome == Outcome(
+    assert outcome == TransactionResult(
         failures=(OperationError(0, 'key "c" doesn\'t exist'), OperationError(3, 'key "a" exists'))
     )
 
 
 def test_all_changes_of_a_transaction_have_its_index(state: StateMachine) -> None:
     outcome = execute(state, Operation("set", "a", b"new"), Operation("cas", "c", b"new", 7, index=0))
-    assert outcome == Outcome((Pair("a", b"", 0, 1, 4), Pair("c", b"", 7, 4, 4)))
+    assert outcome == TransactionResult((Pair("a", b"", 0, 1, 4), Pair("c", b"", 7, 4, 4)))
     assert kv.get(state.store, "c") == (4, Pair("c", b"new", 7, 4, 4))
     assert state.store[PAIRS].index == 4
 
@@ -128,13 +134,13 @@ def test_what_reads_shows_values_and_what_checks_or_changes_does_not(state: Stat
 
 def test_get_or_empty_shows_a_missing_key_as_it_was_asked_for(state: StateMachine) -> None:
     outcome = execute(state, Operation("get-or-empty", "a"), Operation("get-or-empty", "c", flags=7, index=5))
-    assert outcome == Outcome((Pair("a", b"old", 0, 1, 1), Pair("c", b"", 7, 0, 5)))
+    assert outcome == TransactionResult((Pair("a", b"old", 0, 1, 1), Pair("c", b"", 7, 0, 5)))
 
 
 def test_a_transaction_wakes_who_waits_once_and_only_if_it_happened(state: StateMachine) -> None:
     woken: list[str] = []
     for key in ("a", "c"):
-        state.store[PAIRS].watches.on_key(key, partial(woken.append, key))
+        state.store[PAIRS].watches.watch_key(key, partial(woken.append, key))
     changes = (Operation("set", "c", b"new"), Operation("set", "a", b"new"), Operation("delete", "c"))
     execute(state, *changes, Operation("get", "c"))
     assert woken == []
@@ -144,8 +150,10 @@ def test_a_transaction_wakes_who_waits_once_and_only_if_it_happened(state: State
 
 def test_what_only_reads_can_be_asked_of_a_state_without_an_index(state: StateMachine) -> None:
     before = state.digest()
-    _, outcome = Read((Operation("get", "a"), Operation("check-index", "b/1", index=2))).execute(state.store)
+    _, outcome = ReadOnlyTransaction(
+        (Operation("get", "a"), Operation("check-index", "b/1", index=2))
+    ).execute(state.store)
     assert keys(outcome.pairs) == ["a", "b/1"]
     with pytest.raises(ValueError, match="cannot contain a write"):
-        Read((Operation("get", "a"), Operation("delete", "a")))
+        ReadOnlyTransaction((Operation("get", "a"), Operation("delete", "a")))
     assert state.digest() == before

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from splitbrain.impl.features import kv
 from splitbrain.impl.features.kv import PAIRS, Delete, DeleteTree, ReapTombstones, Set
 from splitbrain.impl.state import AnyCommand, StateMachine, Watch, encode_command
-from splitbrain.impl.state.watches import Watches
+from splitbrain.impl.state.watches import WatchRegistry
 from tests.support import states
 
 
@@ -25,11 +25,11 @@ class Watched:
         self.watches = self.state.store[PAIRS].watches
         self.woken: list[str] = []
 
-    def on_key(self, key: str) -> Watch:
-        return self.watches.on_key(key, lambda: self.woken.append(f"key {key}"))
+    def watch_key(self, key: str) -> Watch:
+        return self.watches.watch_key(key, lambda: self.woken.append(f"key {key}"))
 
-    def on_prefix(self, prefix: str) -> Watch:
-        return self.watches.on_prefix(prefix, lambda: self.woken.append(f"prefix {prefix}"))
+    def watch_prefix(self, prefix: str) -> Watch:
+        return self.watches.watch_prefix(prefix, lambda: self.woken.append(f"prefix {prefix}"))
 
     def apply(self, command: AnyCommand) -> list[str]:
         self.woken.clear()
@@ -40,9 +40,9 @@ class Watched:
 def test_a_change_wakes_those_who_watch_the_key_or_a_prefix_of_it() -> None:
     watched = Watched()
     for key in ("a/b", "a", "a/b/c", "b"):
-        watched.on_key(key)
+        watched.watch_key(key)
     for prefix in ("a/b", "a/", "", "a/b/", "b"):
-        watched.on_prefix(prefix)
+        watched.watch_prefix(prefix)
     affected = ["key a/b", "prefix ", "prefix a/", "prefix a/b"]
     assert watched.apply(Set("a/b", b"1")) == affected
     assert watched.apply(Set("a/b", b"2")) == affected
@@ -52,8 +52,8 @@ def test_a_change_wakes_those_who_watch_the_key_or_a_prefix_of_it() -> None:
 def test_a_command_that_changes_nothing_wakes_nobody() -> None:
     watched = Watched()
     watched.apply(Set("a", b"1"))
-    watched.on_key("a")
-    watched.on_prefix("")
+    watched.watch_key("a")
+    watched.watch_prefix("")
     assert watched.apply(Set("a", b"1")) == []
     assert watched.apply(Delete("b")) == []
     assert watched.apply(DeleteTree("b")) == []
@@ -65,9 +65,9 @@ def test_deleting_a_tree_wakes_each_of_those_affected_once() -> None:
     for key in ("a/1", "a/2", "b"):
         watched.apply(Set(key, b""))
     for key in ("a/1", "a/2", "a/3", "b"):
-        watched.on_key(key)
+        watched.watch_key(key)
     for prefix in ("a/", "a/1", "b"):
-        watched.on_prefix(prefix)
+        watched.watch_prefix(prefix)
     assert sorted(watched.apply(DeleteTree("a"))) == ["key a/1", "key a/2", "prefix a/", "prefix a/1"]
 
 
@@ -80,9 +80,9 @@ def test_of_a_deleted_tree_all_are_told_as_if_it_had_gone_one_by_one(
 ) -> None:
     """In the same order, too: every run of a simulation has the same one."""
     touched: dict[Watch, None] = {}
-    watches = Watches(touched)
+    watches = WatchRegistry(touched)
     for is_key, name in watched:
-        (watches.on_key if is_key else watches.on_prefix)(name, lambda: None)
+        (watches.watch_key if is_key else watches.watch_prefix)(name, lambda: None)
     watches.mark_sorted_keys_changed(sorted(keys))
     at_once = list(touched)
     touched.clear()
@@ -97,15 +97,15 @@ def test_whoever_is_woken_finds_the_whole_command_done() -> None:
     state.apply(2, encode_command(Set("a/2", b"")))
     pairs = state.store[PAIRS]
     seen: list[tuple[int, int]] = []
-    pairs.watches.on_key("a/1", lambda: seen.append((len(pairs), state.last_applied)))
+    pairs.watches.watch_key("a/1", lambda: seen.append((len(pairs), state.last_applied)))
     state.apply(3, encode_command(DeleteTree("a/")))
     assert seen == [(0, 3)]
 
 
 def test_a_restore_wakes_everyone() -> None:
     watched = Watched()
-    watched.on_key("a")
-    watched.on_prefix("b")
+    watched.watch_key("a")
+    watched.watch_prefix("b")
     watched.state.restore(states.empty().snapshot())
     assert watched.woken == ["key a", "prefix b"]
 
@@ -123,8 +123,8 @@ def test_a_cancelled_watch_is_not_woken_even_by_what_is_under_way() -> None:
 
         return wake
 
-    watches.append(state.store[PAIRS].watches.on_key("a", cancel_both("first")))
-    watches.append(state.store[PAIRS].watches.on_key("a", cancel_both("second")))
+    watches.append(state.store[PAIRS].watches.watch_key("a", cancel_both("first")))
+    watches.append(state.store[PAIRS].watches.watch_key("a", cancel_both("second")))
     state.apply(1, encode_command(Set("a", b"1")))
     state.apply(2, encode_command(Set("a", b"2")))
     assert woken == ["first"]
@@ -133,7 +133,7 @@ def test_a_cancelled_watch_is_not_woken_even_by_what_is_under_way() -> None:
 
 def test_cancelling_leaves_nothing_behind() -> None:
     watched = Watched()
-    watches = [watched.on_key("a"), watched.on_key("a"), watched.on_prefix("a")]
+    watches = [watched.watch_key("a"), watched.watch_key("a"), watched.watch_prefix("a")]
     assert len(watched.state.store[PAIRS].watches) == 3
     for watch in watches + watches:
         watch.cancel()
@@ -144,7 +144,7 @@ def test_cancelling_leaves_nothing_behind() -> None:
 def test_a_blocking_query_that_registers_before_it_looks_misses_no_change() -> None:
     async def follow(state: StateMachine, seen: list[bytes]) -> None:
         changed = asyncio.Event()
-        watch = state.store[PAIRS].watches.on_key("a", changed.set)
+        watch = state.store[PAIRS].watches.watch_key("a", changed.set)
         index_seen = 0
         while not seen or seen[-1] != b"last":
             changed.clear()
@@ -186,8 +186,8 @@ def test_a_change_costs_what_it_wakes_and_not_what_there_is() -> None:
 
     state.store[PAIRS].watches._on_key, state.store[PAIRS].watches._on_prefix = Spy(), Spy()
     for number in range(1000):
-        state.store[PAIRS].watches.on_key(f"other/{number}", lambda: None)
-        state.store[PAIRS].watches.on_prefix(f"other/{number}", lambda: None)
+        state.store[PAIRS].watches.watch_key(f"other/{number}", lambda: None)
+        state.store[PAIRS].watches.watch_prefix(f"other/{number}", lambda: None)
     state.apply(1, encode_command(Set("a/b", b"")))
     assert looked_at == ["a/b", "", "a", "a/", "a/b"]
 
@@ -207,6 +207,6 @@ def test_a_change_of_a_long_key_costs_its_length_and_not_the_square_of_it() -> N
     key = "k" * 500_000
     prefixes = (key, "kk", "other", "", "k" * 2000)
     for prefix in prefixes:
-        state.store[PAIRS].watches.on_prefix(prefix, partial(woken.append, prefix))
+        state.store[PAIRS].watches.watch_prefix(prefix, partial(woken.append, prefix))
     state.apply(1, encode_command(Set(key, b"")))
     assert looked_at == woken == ["", "kk", "k" * 2000, key]

@@ -26,7 +26,7 @@ def stored(new_disk: NewDisk) -> Any:
         storage, _ = await Storage.open(disk)
         storage.append(HardState(2, "a"), [Entry(1, 1, 2, b"first"), Entry(2, 2, 0, b"second" * 100)])
         await storage.sync()
-        await storage.install(Snapshot(1, 1, CONFIGURATION, b"state"))
+        await storage.install_snapshot(Snapshot(1, 1, CONFIGURATION, b"state"))
         storage.append(None, [Entry(3, 2, 0, b"third")])
         await storage.sync()
         storage.append(None, [Entry(4, 2, 0, b"fourth" * 100)])

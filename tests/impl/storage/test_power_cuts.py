@@ -176,5 +176,5 @@ class Run:
         configuration = Configuration((Server("a", "10.0.0.1:8300"),))
         snapshot = Snapshot(index, term, configuration, b"state" * 100)
         self.possible.append(now.installed(snapshot))
-        await storage.install(snapshot)
+        await storage.install_snapshot(snapshot)
         self.possible = self.possible[-1:]

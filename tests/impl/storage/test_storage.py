@@ -167,7 +167,7 @@ def test_a_failed_write_or_flush_ends_the_use_of_the_store(
         with pytest.raises(DiskFailed):
             storage.append(None, entries(2, 2))
         with pytest.raises(DiskFailed):
-            await storage.install(snapshot(1))
+            await storage.install_snapshot(snapshot(1))
         assert disk.calls == before
 
     asyncio.run(scenario())
@@ -222,7 +222,7 @@ def test_a_snapshot_comes_back_with_its_configuration_and_trailing_entries(new_d
         disk = new_disk()
         storage, _ = await Storage.open(disk, trailing_entries=3)
         storage.append(HardState(1, "a"), entries(1, 10))
-        await storage.install(snapshot(8))
+        await storage.install_snapshot(snapshot(8))
         assert await after_losing_all_that_is_not_durable(disk, trailing_entries=3) == RestoredState(
             HardState(1, "a"), snapshot(8), entries(6, 10)
         )
@@ -238,7 +238,7 @@ def test_snapshots_remove_what_they_cover_but_neither_term_nor_vote(new_disk: Ne
         await storage.sync()
         size = sum(len(disk.read(name)) for name in disk.names())
         for index in (50, 99, 100):
-            await storage.install(snapshot(index))
+            await storage.install_snapshot(snapshot(index))
         assert sum(len(disk.read(name)) for name in disk.names()) < size / 5
         restored = await after_losing_all_that_is_not_durable(disk, trailing_entries=0)
         assert restored == RestoredState(HardState(7, "b"), snapshot(100), [])
@@ -253,7 +253,7 @@ def test_a_leaders_snapshot_does_not_drop_the_suffix_of_a_log_that_has_its_last_
         disk = new_disk()
         storage, _ = await Storage.open(disk, trailing_entries=0)
         storage.append(None, entries(1, 5, term=1) + entries(6, 9, term=2))
-        await storage.install(snapshot(7, term=2))
+        await storage.install_snapshot(snapshot(7, term=2))
         restored = await after_kill(disk, trailing_entries=0)
         assert restored.entries == entries(8, 9, term=2)
 
@@ -268,7 +268,7 @@ def test_a_snapshot_that_the_log_contradicts_or_does_not_reach_replaces_the_log(
         disk = new_disk()
         storage, _ = await Storage.open(disk)
         storage.append(HardState(3, None), entries(1, 9, term=2))
-        await storage.install(snapshot(index, term))
+        await storage.install_snapshot(snapshot(index, term))
         assert await after_kill(disk) == RestoredState(HardState(3, None), snapshot(index, term), [])
         storage.append(None, entries(index + 1, index + 2, term=3))
         await storage.sync()
@@ -282,7 +282,7 @@ def test_an_older_snapshot_does_not_take_the_place_of_a_newer_one(new_disk: NewD
         disk = new_disk()
         storage, _ = await Storage.open(disk)
         storage.append(None, entries(1, 9))
-        await asyncio.gather(storage.install(snapshot(8)), storage.install(snapshot(5)))
+        await asyncio.gather(storage.install_snapshot(snapshot(8)), storage.install_snapshot(snapshot(5)))
         restored = await after_kill(disk)
         assert restored.snapshot == snapshot(8)
 
@@ -297,7 +297,7 @@ def test_entries_can_be_appended_and_synced_while_an_own_snapshot_is_installed(n
         await storage.sync()
         disk.gate = asyncio.Event()
         storage.append(None, entries(10, 10))
-        install = asyncio.create_task(storage.install(snapshot(8)))
+        install = asyncio.create_task(storage.install_snapshot(snapshot(8)))
         await asyncio.sleep(0)
         storage.append(None, entries(11, 12))
         disk.gate.set()
@@ -332,7 +332,7 @@ def test_a_removed_segment_that_a_power_cut_brings_back_is_removed_again(new_dis
         storage.append(None, entries(1, 9))
         await storage.sync()
         old = disk.read(first)
-        await storage.install(snapshot(9))
+        await storage.install_snapshot(snapshot(9))
         assert first not in disk.names()
         disk = new_disk({**disk.durable, first: old})
         _, restored = await Storage.open(disk)
@@ -367,7 +367,7 @@ def test_a_snapshot_without_its_log_and_a_log_without_its_snapshot_are_refused(
         disk = new_disk()
         storage, _ = await Storage.open(disk, trailing_entries=0)
         storage.append(None, entries(1, 9))
-        await storage.install(snapshot(9))
+        await storage.install_snapshot(snapshot(9))
         storage.append(None, entries(10, 11))
         await storage.sync()
         for name in [name for name in disk.durable if name.startswith(lost)]:
@@ -387,7 +387,7 @@ def test_appends_that_do_not_fit_the_log_are_refused(new_disk: NewDisk) -> None:
         with pytest.raises(ValueError, match="entry 3 comes after entry 1"):
             storage.append(None, entries(1, 1) + entries(3, 3))
         storage.append(None, entries(1, 5))
-        await storage.install(snapshot(4))
+        await storage.install_snapshot(snapshot(4))
         with pytest.raises(ValueError, match="the snapshot, which ends at 4"):
             storage.append(None, entries(4, 4, term=2))
 
@@ -399,7 +399,7 @@ def test_files_of_others_on_the_same_disk_are_left_alone(new_disk: NewDisk) -> N
         disk = new_disk({"node-id": b"1", "log-of-something": b"2", "log-1": b"3"})
         storage, _ = await Storage.open(disk)
         storage.append(None, entries(1, 1))
-        await storage.install(snapshot(1))
+        await storage.install_snapshot(snapshot(1))
         assert (disk.read("node-id"), disk.read("log-of-something"), disk.read("log-1")) == (b"1", b"2", b"3")
 
     asyncio.run(scenario())

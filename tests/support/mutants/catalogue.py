@@ -10,7 +10,7 @@ import importlib
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.impl import bugs
 
 
@@ -26,7 +26,7 @@ class Mutant:
     finds: tuple[str, ...]
     """How the failure may begin: an invariant of the cores, or a checker of the clients' history."""
     fields: dict[str, Any] = field(default_factory=dict)
-    """Further fields of `harness.simulation.sweep.Plan`."""
+    """Further fields of `harness.simulation.sweep.SweepPlan`."""
     seeds: int = 50
     """The bug must be found within this many seeds."""
 
@@ -38,11 +38,11 @@ class Mutant:
             getattr(importlib.import_module(module), name) if module else bugs.list_bugs()[name]
         )
 
-    def plan(self) -> Plan:
+    def plan(self) -> SweepPlan:
         """Return the plan of the sweep that must find the bug. Run it from the repository's root."""
         adapter = ":" in self.name
         fields = {"time_limit": 15.0, **self.fields}
-        return Plan(
+        return SweepPlan(
             workloads=(self.workload,),
             nemesis=self.nemesis,
             system=self.name if adapter else "proconsul",

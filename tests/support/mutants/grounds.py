@@ -37,7 +37,7 @@ from splitbrain.impl.simulation.gossip.pool import Pool
 from splitbrain.impl.simulation.raft.cluster import (
     ChecksumStateMachine,
     Cluster,
-    Machine,
+    ReplicatedStateMachine,
     make_placeholder_address,
 )
 from splitbrain.impl.simulation.raft.settings import (
@@ -47,7 +47,7 @@ from splitbrain.impl.simulation.raft.settings import (
     Faults,
     Moment,
     PowerCut,
-    Setting,
+    SimulationParameters,
     draw_swarm_setting,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
@@ -80,7 +80,10 @@ class RequirementViolated(AssertionError):
 
 
 def simulate(
-    system: System, seed: int, setting: Setting, machine: Callable[[], Machine] = ChecksumStateMachine
+    system: System,
+    seed: int,
+    setting: SimulationParameters,
+    machine: Callable[[], ReplicatedStateMachine] = ChecksumStateMachine,
 ) -> None:
     """Inject faults for two seconds (twenty election timeouts), then require convergence within five
     seconds."""
@@ -111,7 +114,7 @@ def contested_elections(system: System, seed: int) -> None:
         transfer_interval_ns=100 * MILLISECOND_NS,
     )
     config = replace(FAST_CONFIG, election_timeout_ns=400 * MILLISECOND_NS)
-    simulate(system, seed, Setting(servers=3, config=config, faults=faults, load=IDLE))
+    simulate(system, seed, SimulationParameters(servers=3, config=config, faults=faults, load=IDLE))
 
 
 def short_reigns(system: System, seed: int) -> None:
@@ -119,7 +122,7 @@ def short_reigns(system: System, seed: int) -> None:
     one at a time."""
     faults = Faults(delay_ns_max=10 * MILLISECOND_NS, leader_life_ns_max=60 * MILLISECOND_NS)
     config = replace(FAST_CONFIG, append_entries_max=1, append_in_flight_max=1, trailing_entries=50)
-    simulate(system, seed, Setting(servers=3, config=config, faults=faults, load=WRITES))
+    simulate(system, seed, SimulationParameters(servers=3, config=config, faults=faults, load=WRITES))
 
 
 def slow_disks(system: System, seed: int) -> None:
@@ -130,7 +133,7 @@ def slow_disks(system: System, seed: int) -> None:
         leader_life_ns_max=150 * MILLISECOND_NS,
         power_cuts=(PowerCut("entries", "written", 0.05),),
     )
-    simulate(system, seed, Setting(servers=3, faults=faults, load=WRITES))
+    simulate(system, seed, SimulationParameters(servers=3, faults=faults, load=WRITES))
 
 
 def many_snapshots(system: System, seed: int) -> None:
@@ -143,7 +146,7 @@ def many_snapshots_of_a_store(system: System, seed: int) -> None:
     simulate(system, seed, SNAPSHOTS, lambda: _KVMachine(system.state))
 
 
-SNAPSHOTS = Setting(
+SNAPSHOTS = SimulationParameters(
     servers=3,
     config=replace(
         FAST_CONFIG,
@@ -175,7 +178,7 @@ class _KVMachine:
         if entry.kind == EntryKind.COMMAND:
             self._machine.apply(entry.index, entry.data)
         else:
-            self._machine.advance(entry.index)
+            self._machine.advance_last_applied(entry.index)
 
     def snapshot(self) -> bytes:
         return self._machine.snapshot()
@@ -194,7 +197,9 @@ class _KVMachine:
 def idle_observers(system: System, seed: int) -> None:
     """Simulate partitions with non-voters on both sides, while clients read."""
     load = ClientLoad(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
-    simulate(system, seed, Setting(servers=3, nonvoters=2, faults=Faults(partitions=8), load=load))
+    simulate(
+        system, seed, SimulationParameters(servers=3, nonvoters=2, faults=Faults(partitions=8), load=load)
+    )
 
 
 def skewed_clocks(system: System, seed: int) -> None:
@@ -205,7 +210,7 @@ def skewed_clocks(system: System, seed: int) -> None:
         clock_ppm_max=CLOCK_PPM_MAX,
     )
     load = ClientLoad(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
-    simulate(system, seed, Setting(servers=3, faults=faults, load=load))
+    simulate(system, seed, SimulationParameters(servers=3, faults=faults, load=load))
 
 
 def changing_members(system: System, seed: int) -> None:
@@ -215,13 +220,13 @@ def changing_members(system: System, seed: int) -> None:
         membership_interval_ns=20 * MILLISECOND_NS,
         membership_at_election=1.0,
     )
-    simulate(system, seed, Setting(servers=4, spares=1, faults=faults, load=WRITES))
+    simulate(system, seed, SimulationParameters(servers=4, spares=1, faults=faults, load=WRITES))
 
 
 def handing_over(system: System, seed: int) -> None:
     """Leaders constantly transfer leadership, even to unreachable servers."""
     faults = Faults(loss=0.1, transfer_interval_ns=50 * MILLISECOND_NS)
-    simulate(system, seed, Setting(servers=3, faults=faults, load=IDLE))
+    simulate(system, seed, SimulationParameters(servers=3, faults=faults, load=IDLE))
 
 
 def new_servers(system: System, seed: int) -> None:
@@ -231,7 +236,7 @@ def new_servers(system: System, seed: int) -> None:
         power_cuts=(PowerCut("term", "written", 0.5),),
         membership_interval_ns=100 * MILLISECOND_NS,
     )
-    simulate(system, seed, Setting(servers=2, spares=3, faults=faults, load=WRITES))
+    simulate(system, seed, SimulationParameters(servers=2, spares=3, faults=faults, load=WRITES))
 
 
 # ---- Raft, drilled
@@ -244,7 +249,7 @@ STEADY = Faults(delay_ns_min=2 * MILLISECOND_NS, delay_ns_max=2 * MILLISECOND_NS
 def a_leader_fails(system: System, seed: int) -> None:
     """Crash the leader of five servers with equal link delays, and require a new leader within six
     election timeouts."""
-    cluster = Cluster(seed, Setting(servers=5, faults=STEADY), core=system.raft)
+    cluster = Cluster(seed, SimulationParameters(servers=5, faults=STEADY), core=system.raft)
     cluster.advance_time(1000 * MILLISECOND_NS)
     _require(cluster.list_leaders(), "Liveness", "nobody leads after ten election timeouts")
     cluster.crash(cluster.servers[cluster.get_current_leader().id])
@@ -255,7 +260,9 @@ def a_leader_fails(system: System, seed: int) -> None:
 def leaders_that_leave(system: System, seed: int) -> None:
     """Each leader removes itself under 25% message loss, so its last entries may reach only one server."""
     load = ClientLoad(proposal_interval_ns=2 * MILLISECOND_NS, read_interval_ns=0)
-    cluster = Simulation(seed, Setting(servers=4, faults=Faults(loss=0.25), load=load), core=system.raft)
+    cluster = Simulation(
+        seed, SimulationParameters(servers=4, faults=Faults(loss=0.25), load=load), core=system.raft
+    )
     for _ in range(10):
         cluster.run(150 * MILLISECOND_NS)
         if not cluster.list_leaders():
@@ -270,7 +277,7 @@ def leaders_that_leave(system: System, seed: int) -> None:
 
 def a_quiet_failover(system: System, seed: int) -> None:
     """The leader fails after writes have stopped. The next leader must still answer a read."""
-    cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=WRITES), core=system.raft)
+    cluster = Simulation(seed, SimulationParameters(servers=3, faults=STEADY, load=WRITES), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
     cluster.crash(cluster.servers[cluster.get_current_leader().id])
     cluster.advance_time(6 * cluster.config.election_timeout_ns)
@@ -285,7 +292,7 @@ def a_quiet_failover(system: System, seed: int) -> None:
 
 def a_deaf_server_hears_again(system: System, seed: int) -> None:
     """A server can send but not receive for ten election timeouts. It must not disturb the leader."""
-    cluster = Cluster(seed, Setting(servers=3, faults=STEADY), core=system.raft)
+    cluster = Cluster(seed, SimulationParameters(servers=3, faults=STEADY), core=system.raft)
     cluster.advance_time(1000 * MILLISECOND_NS)
     leader, term = cluster.get_current_leader(), cluster.get_current_leader().term
     deaf = cluster.list_other_servers(leader.id)[0]
@@ -301,7 +308,7 @@ def a_transfer_under_load(system: System, seed: int) -> None:
     """Transfer leadership while clients write more often than once per round trip. The transfer must finish
     within an election timeout."""
     load = ClientLoad(proposal_interval_ns=MILLISECOND_NS, read_interval_ns=0)
-    cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=load), core=system.raft)
+    cluster = Simulation(seed, SimulationParameters(servers=3, faults=STEADY, load=load), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
     leader = cluster.get_current_leader()
     server = cluster.servers[leader.id]
@@ -319,7 +326,7 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     which at once removes 1 and commits that with 3 alone. Then 4 and 5, which know nothing of that change,
     elect 1.
     """
-    cluster = Cluster(seed, Setting(servers=4, spares=1, faults=STEADY), core=system.raft)
+    cluster = Cluster(seed, SimulationParameters(servers=4, spares=1, faults=STEADY), core=system.raft)
     cluster.advance_time(1000 * MILLISECOND_NS)
     one, five = cluster.get_current_leader().id, "5"
     rest = cluster.list_other_servers(one, five)
@@ -380,7 +387,7 @@ def news_in_any_order(system: System, seed: int) -> None:
         core.on_datagram(wire.encode_packet([wire.encode(each)], checksum=False), ("10.0.0.3", 7946), time_ns)
         core.take_effects()
     last = max(news, key=lambda each: (each.incarnation, isinstance(each, Dead)))
-    member = core.member("n2")
+    member = core.get_member("n2")
     expected = "failed" if isinstance(last, Dead) else "alive"
     _require(member and member.status == expected, "Last Word", f"{last} was said last, believed is {member}")
 
@@ -518,10 +525,10 @@ def a_name_is_claimed(system: System, seed: int) -> None:
     pool, _, _ = start_pool(system, seed, 4)
     claim = Alive(9, "n2", wire.pack_ip_address("10.9.9.9"), 7946, b"", VERSIONS)
     packet = wire.encode_packet([wire.encode(claim)], checksum=False)
-    before = pool.core("n1").member("n2")
+    before = pool.core("n1").get_member("n2")
     pool.input("n1", lambda agent, now_ns: agent.on_datagram(packet, ("10.9.9.9", 7946), now_ns))
     pool.run(2 * SECOND)
-    after = pool.core("n1").member("n2")
+    after = pool.core("n1").get_member("n2")
     same = before and after and before.address == after.address
     _require(same, "Name Ownership", f"the living {before} was replaced by {after}")
 
