@@ -68,7 +68,7 @@ def test_datacenters_are_sorted_by_the_median_round_trip_to_their_servers() -> N
             members.append(Member(name, ("10.0.0.1", 8302), tags, "alive", False, 1, (1, 5, 2, 2, 5, 5), 0))
     members.append(replace(members[0], name="s9.far", status="left"))
     gossip: Any = SimpleNamespace(
-        coordinate=Coordinate((0.0,)), coordinate_of=places.get, members=lambda: members
+        coordinate=Coordinate((0.0,)), get_member_coordinate=places.get, members=lambda: members
     )
     assert list_datacenters_by_distance(gossip, "here") == ["near", "far", "unknown", "unmeasured"]
     assert list(collect_server_coordinates(gossip)["far"]) == ["s0", "s1", "s2"]
