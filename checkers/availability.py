@@ -32,7 +32,7 @@ _Pair = tuple[Op, Op | None]
 
 @dataclass(frozen=True, slots=True)
 class Availability:
-    """Checker that every node serves clients again within `recovery` seconds after the last heal."""
+    """Checks that every node serves clients again within `recovery` seconds after the last heal."""
 
     recovery: float
     nodes: tuple[str, ...] = ()

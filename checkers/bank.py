@@ -51,7 +51,7 @@ _ROUNDED = "Rounded"
 
 @dataclass(frozen=True, slots=True)
 class Bank:
-    """Checker that the balances in every read sum to `total`, which defaults to the sum in the first read."""
+    """Checks that the balances in every read sum to `total`, which defaults to the sum in the first read."""
 
     total: float | None = None
     negative_balances: bool = False

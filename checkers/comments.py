@@ -33,7 +33,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Comments:
-    """Checker that a read which sees a write also sees all writes that completed before that write began."""
+    """Checks that a read which sees a write also sees all writes that completed before that write began."""
 
     @property
     def name(self) -> str:

@@ -47,7 +47,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Counter:
-    """Checker that every read of a counter lies within the bounds that the additions allow.
+    """Checks that every read of a counter lies within the bounds that the additions allow.
 
     `initial` is the initial value of all counters, or a map from key to initial value. With `converges`, a
     read is checked only if it begins at least that many seconds after the last addition to any counter, not

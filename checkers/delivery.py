@@ -53,7 +53,7 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """Checker that a queue loses, duplicates and reorders elements only as far as it is allowed to.
+    """Checks that a queue loses, duplicates and reorders elements only as far as it is allowed to.
 
     `guarantee` says how often each element is delivered, such as "at-least-once". `order` says which elements
     must be delivered in the order of their enqueues.

@@ -54,7 +54,7 @@ _DURATION_SHARE_MIN = 0.9
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """Checker that the requested faults took effect and that clients were served during them."""
+    """Checks that the requested faults took effect and that clients were served during them."""
 
     asked: Sequence[frozenset[str]] = ()
     """The requested kinds of faults. At least one kind in each set must take effect."""

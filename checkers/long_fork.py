@@ -34,7 +34,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class LongFork:
-    """Checker that no two reads see two writes in opposite orders, which is called a long fork.
+    """Checks that no two reads see two writes in opposite orders, which is called a long fork.
 
     Every read must have `group_size` keys, or any number if that is 0.
     """

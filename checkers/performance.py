@@ -28,7 +28,7 @@ from splitbrain.harness.verdict import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Performance:
-    """Checker that measures latency and throughput over time, in windows of `window` seconds.
+    """A checker that measures latency and throughput over time, in windows of `window` seconds.
 
     A long run gets longer windows, so that there are at most `windows_max` of them.
     """
@@ -89,7 +89,7 @@ class Performance:
 
 
 def _format_percentile(quantile: str) -> str:
-    """Format a quantile as "p50", "p99" or "max"."""
+    """Format a quantile as a percentile, such as "p95", or as "max" for 1."""
     return "max" if float(quantile) == 1 else f"p{100 * float(quantile):g}"
 
 

@@ -30,7 +30,7 @@ _EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """Checker that all nodes hold the same data at the end of a run.
+    """Checks that all nodes hold the same data at the end of a run.
 
     The run compares the nodes' data itself. This checker reads the result from the history.
     """

@@ -29,7 +29,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Sequential:
-    """Checker that a read which sees a client's later insert also sees its earlier ones."""
+    """Checks that a read which sees a client's later insert also sees its earlier ones."""
 
     @property
     def name(self) -> str:

@@ -36,7 +36,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Set:
-    """Checker that the final read of a set has every acknowledged element, and none that was never added.
+    """Checks that the final read of a set has every acknowledged element, and none that was never added.
 
     `initial` has the initial elements of all sets, or maps each key to its own.
     """

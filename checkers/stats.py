@@ -31,7 +31,7 @@ _OUTCOMES = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}
 
 @dataclass(frozen=True, slots=True)
 class Stats:
-    """Checker that counts the outcomes of each function, and requires each to succeed at least once."""
+    """A checker that counts the outcomes of each function, and requires each to succeed at least once."""
 
     @property
     def name(self) -> str:

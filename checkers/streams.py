@@ -89,7 +89,7 @@ class StreamContents:
 
 @dataclass(frozen=True, slots=True)
 class PublisherRecovery:
-    """Checker that the publishers' open connections work again after the faults have healed.
+    """Checks that the publishers' open connections work again after the faults have healed.
 
     A connection that stays stalled, while a new connection works, is a liveness violation.
     """

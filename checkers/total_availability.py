@@ -26,7 +26,7 @@ from splitbrain.harness.verdict import Evidence, Verdict
 
 
 class TotalAvailability:
-    """Checker that every operation succeeds. Errors that start with a prefix in `excused` do not count."""
+    """Checks that every operation succeeds. Errors that start with a prefix in `excused` do not count."""
 
     name = "total-availability"
 

@@ -53,7 +53,7 @@ _NEXT_VALUE_KEY = "value'"  # Elle's key for the value that the second transacti
 
 @dataclass(frozen=True, slots=True)
 class Transactions:
-    """Checker that transactions satisfy `get_consistency_models`. It runs Elle's analysis in a subprocess.
+    """Checks that transactions satisfy `get_consistency_models`. It runs Elle's analysis in a subprocess.
 
     `command` replaces elle-py. It is a list of arguments or a command line, such as `java -jar elle-cli.jar`.
     """

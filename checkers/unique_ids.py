@@ -36,7 +36,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class UniqueIds:
-    """Checker that identifiers are unique. With `increasing`, they must also increase, as numbers or
+    """Checks that identifiers are unique. With `increasing`, they must also increase, as numbers or
     strings."""
 
     increasing: bool = False

@@ -434,7 +434,11 @@ class Test:
 
     @property
     def promise(self) -> Promise | None:
-        """The promise to check: the system's promise for the workload, or else the workload's `claim`."""
+        """The guarantee that this test checks, or None if there is none.
+
+        It is what the system promises for this workload. If the system promises nothing, the workload's
+        default (`Workload.claim`) is used.
+        """
         promised = self.system.promises(self.options).get(self.workload.name)
         return promised or (Promise(self.workload.claim) if self.workload.claim else None)
 

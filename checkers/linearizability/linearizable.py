@@ -108,7 +108,7 @@ OPERATIONS_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class Linearizable:
-    """Checker that a history is linearizable with respect to a model.
+    """Checks that a history is linearizable with respect to a model.
 
     `model` is a name in `models.MODELS`, "semaphore:N", or "module:Class" for a custom `Model`.
     """

@@ -148,9 +148,9 @@ class _RegisterState:
             self.firsts.append(block.first)
 
     def is_overwritten_before(self, version: _Version, block: _WriteChain, start: int) -> bool:
-        """Return whether the value `version` had certainly been overwritten before the event `start`.
+        """Return whether `version` was certainly overwritten before the event with index `start`.
 
-        `block` is the write chain that the value belongs to, `version.block`.
+        `block` must be the write chain that `version` belongs to.
         """
         if version.replaced < start or block.over < start:
             return True

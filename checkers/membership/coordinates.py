@@ -39,7 +39,7 @@ LEAST_SECONDS = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class Coordinates:
-    """Checker that the round-trip times estimated from network coordinates are close to the measured times.
+    """Checks that the round-trip times estimated from network coordinates are close to the measured times.
 
     `median` and `p95` limit the median and the 95th percentile of the relative error: 0.2 means 20 %.
     """

@@ -49,8 +49,11 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """Checker that lookups return exactly the running instances, once nothing has changed for `bound`
-    seconds."""
+    """A checker for service discovery.
+
+    Once nothing has changed for `bound` seconds, a lookup must return exactly the running instances that its
+    node can reach.
+    """
 
     bound: float
     nodes: Sequence[str] = ()

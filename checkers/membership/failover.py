@@ -65,7 +65,7 @@ class Datacenter:
 
 @dataclass(frozen=True, slots=True)
 class Failover:
-    """Checker that queries fail over to another datacenter exactly when the local one has no instance.
+    """Checks that queries fail over to another datacenter exactly when the local one has no instance.
 
     Responses must be correct once nothing has changed for `bound` seconds. Failover to a datacenter is
     required only once it has been connected to the local one for `acquainted` seconds.

@@ -56,7 +56,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Gossip:
-    """Checker that each agent's list of members matches which agents are really alive, failed or gone.
+    """Checks that each agent's list of members matches which agents are really alive, failed or gone.
 
     The time limits are in seconds, and follow from the parameters of the gossip protocol.
     """

@@ -44,7 +44,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class UserEvents:
-    """Checker that every user event reaches every connected agent once, within `spread` seconds."""
+    """Checks that every user event reaches every connected agent once, within `spread` seconds."""
 
     spread: float
     formula: str = ""

@@ -53,7 +53,7 @@ _MONOTONIC, _PREFIX = 1, 4
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """Checker that each server's reads are monotonic and show a consistent prefix of the writes."""
+    """Checks that each server's reads are monotonic and show a consistent prefix of the writes."""
 
     nodes: Sequence[str] = ()
     """The nodes that serve reads from their own state. By default, every node that a client contacted."""

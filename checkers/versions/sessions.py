@@ -360,7 +360,8 @@ class _SessionCheck:
         self.evidence[name] = [self._build_evidence(name, cycle[-1][0], text, operations, accused)]
 
     def _find_previous_access(self, operation: int, version: int) -> int:
-        """Return the session's last earlier operation that wrote or observed the version, or -1."""
+        """Return the latest operation before `operation`, in the same session, that wrote or observed
+        `version`. Return -1 if there is none."""
         columns = self.known.registers
         own = (self.session == self.session[operation]) & (columns.start < columns.start[operation])
         found = np.flatnonzero(own & ((columns.observed == version) | (columns.written == version)))

@@ -43,7 +43,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Staleness:
-    """Checker that no read is out of date by more than `seconds` seconds or `versions` versions. None means
+    """Checks that no read is out of date by more than `seconds` seconds or `versions` versions. None means
     no limit."""
 
     seconds: float | None = None

@@ -63,7 +63,7 @@ JITTER = 1 / 16
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """Checker that blocking queries return soon after a change, and never go back to an older value.
+    """Checks that blocking queries return soon after a change, and never go back to an older value.
 
     The time limits are in seconds.
     """

@@ -237,7 +237,7 @@ class History:
         return History(events, source=self.source, lines=lines, by_time=self.by_time)
 
     def line(self, event: int) -> int:
-        """Return the line number, from 1, of the event with this index in `source`."""
+        """Return the 1-based line number, in the file `self.source`, of the event with index `event`."""
         return event + 1 if self.lines is None else self.lines[event]
 
     @cached_property

@@ -250,7 +250,10 @@ def list_hunts(folder: Path) -> list[Path]:
 
 
 def read_hunts(folder: Path) -> list[NightRecord]:
-    """Return the records of a night's hunts, except for damaged ones."""
+    """Return the records of the hunts nested in the night at `folder`.
+
+    Each hunt is stored as a `NightRecord` of its own. Damaged or missing records are skipped.
+    """
     records = []
     for directory in list_hunts(folder):
         with suppress(StoreError, FileNotFoundError):

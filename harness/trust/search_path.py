@@ -39,10 +39,10 @@ def allow_imports_near_file(file: Path, *, is_trusted: bool) -> Iterator[None]:
 
 
 def build_pythonpath_prefix(file: Path) -> list[str]:
-    """Return the words `env PYTHONPATH=...` if a suggested command on `file` needs them, or else `[]`.
+    """Return an argv prefix, `["env", "PYTHONPATH=..."]`, for a command that the user can run on `file`.
 
-    This process may have imported a user's modules from the directories near another file. The command would
-    only search the directories near `file`, so the prefix adds the others.
+    The prefix adds the directories from which this process imported user modules, and which that `splitbrain`
+    command would not search. Return `[]` if there are no such directories.
     """
     missed = [
         str(one)

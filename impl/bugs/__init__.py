@@ -1,7 +1,7 @@
 """Known bugs that can be planted in proconsul, each by replacing a core, the state machine or the I/O layer.
 
 Each bug is a small override, which shows exactly what is broken. The agent itself imports none of them
-(`tests/test_tidy.py`). A number at the start of a bug's docstring identifies it in `tests/support/mutants`.
+(`tests/test_tidy.py`). "Bug N" at the start of a bug's docstring identifies it in `tests/support/mutants`.
 docs/reference/known-bugs.md lists the options with which a sweep finds each bug.
 
     python -m splitbrain.impl.bugs                   lists them
@@ -45,7 +45,7 @@ def list_bugs() -> dict[str, Any]:
 def describe(part: type) -> str:
     """Return a bug's description: the first paragraph of its docstring, without the number."""
     words = " ".join((part.__doc__ or "").split("\n\n")[0].split())
-    return re.sub(r"^[0-9]+[^.]*\. ", "", words)
+    return re.sub(r"^Bug [0-9]+\. ", "", words)
 
 
 def make_agent_factory(name: str) -> AgentFactory:

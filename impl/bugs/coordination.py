@@ -1,6 +1,6 @@
 """Sessions, locks and services with one known bug each.
 
-A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"Bug N" at the start of a docstring identifies the bug in `tests/support/mutants`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from splitbrain.impl.state import StateMachine, encode_command
 
 
 class KeepsNoLockDelay(StateMachine):
-    """53. The lock-delay is not enforced."""
+    """Bug 53. The lock-delay is not enforced."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode_command(data)
@@ -55,7 +55,7 @@ class EndsSessionsByTheWallClock(Agent):
 
 
 class FreesNothing(StateMachine):
-    """56. A destroyed session keeps its locks."""
+    """Bug 56. A destroyed session keeps its locks."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode_command(data)
@@ -67,7 +67,7 @@ class FreesNothing(StateMachine):
 
 
 class ForgetsWhatIsGone(StateMachine):
-    """59. A service's query index decreases when its last instance is deregistered."""
+    """Bug 59. A service's query index decreases when its last instance is deregistered."""
 
     def apply(self, index: int, data: bytes) -> Any:
         result = super().apply(index, data)

@@ -1,6 +1,6 @@
 """Gossip cores with one known bug each.
 
-A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"Bug N" at the start of a docstring identifies the bug in `tests/support/mutants`.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ class NeverRefutes(Gossip):
 
 
 class RefutesFromItsOwnIncarnation(Gossip):
-    """63. A refutation increments the member's own incarnation and ignores the accusation's."""
+    """Bug 63. A refutation increments the member's own incarnation and ignores the accusation's."""
 
     def _refute_accusation(self, accused_incarnation: int) -> None:
         super()._refute_accusation(self._me.incarnation)
 
 
 class ForgetsLaterDeaths(Gossip):
-    """64. The higher incarnation of a dead member is not recorded, so older messages revive it."""
+    """Bug 64. The higher incarnation of a dead member is not recorded, so older messages revive it."""
 
     def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)
@@ -42,22 +42,22 @@ class ForgetsLaterDeaths(Gossip):
 
 
 class BelievesOldLife(Gossip):
-    """65. A member accepts an alive update with an unchanged incarnation, so a stale update revives a suspect
-    or dead member (breaks SWIM section 4.2)."""
+    """Bug 65. A member accepts an alive update with an unchanged incarnation, so a stale update revives a
+    suspect or dead member (breaks SWIM section 4.2)."""
 
     def _is_alive_update_newer(self, node: Node, update: Alive) -> bool:
         return update.incarnation >= node.incarnation
 
 
 class BuriesByHearsay(Gossip):
-    """71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
+    """Bug 71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
 
     def _merge_dead_member_state(self, state: NodeState) -> None:
         self._handle_dead_update(Dead(state.incarnation, state.name, self.name))
 
 
 class TakesLeavingForFailing(Gossip):
-    """73. A member that leaves is marked as failed."""
+    """Bug 73. A member that leaves is marked as failed."""
 
     def _handle_dead_update(self, update: Dead) -> None:
         super()._handle_dead_update(
@@ -69,14 +69,14 @@ class TakesLeavingForFailing(Gossip):
 
 
 class LetsNamesBeTaken(Gossip):
-    """77. A name can be claimed from a new address while its owner is alive."""
+    """Bug 77. A name can be claimed from a new address while its owner is alive."""
 
     def _can_reclaim_name(self, node: Node) -> bool:
         return True
 
 
 class NeverLetsNamesMove(Gossip):
-    """77. A name cannot move to a new address after its owner has left."""
+    """Bug 77. A name cannot move to a new address after its owner has left."""
 
     def _can_reclaim_name(self, node: Node) -> bool:
         return False
@@ -86,14 +86,14 @@ class NeverLetsNamesMove(Gossip):
 
 
 class NoIndirectProbes(Gossip):
-    """67. There are no indirect probes."""
+    """Bug 67. There are no indirect probes."""
 
     def _send_indirect_pings(self, probe: _Probe) -> None:
         pass
 
 
 class ProbesAtRandom(Gossip):
-    """76. Probe targets are picked at random, so some members go unprobed for a long time."""
+    """Bug 76. Probe targets are picked at random, so some members go unprobed for a long time."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -104,7 +104,7 @@ class ProbesAtRandom(Gossip):
 
 
 class TakesAnyAck(Gossip):
-    """68. Any ack completes the current probe, even an ack for another probe."""
+    """Bug 68. Any ack completes the current probe, even an ack for another probe."""
 
     def _receive_ack(self, ack: Ack) -> None:
         sequence = ack.sequence if self._probe is None else self._probe.sequence
@@ -112,14 +112,14 @@ class TakesAnyAck(Gossip):
 
 
 class NeverDoubtsItself(Gossip):
-    """69. No awareness score (Lifeguard): a slow member keeps accusing others at full speed."""
+    """Bug 69. No awareness score (Lifeguard): a slow member keeps accusing others at full speed."""
 
     def _adjust_health_score(self, delta: int) -> None:
         pass
 
 
 class RestartsSuspicions(Gossip):
-    """70. Each confirmation of a suspicion restarts its timer."""
+    """Bug 70. Each confirmation of a suspicion restarts its timer."""
 
     def _handle_suspect_update(self, update: Suspect) -> None:
         pending = self._suspicion_timers.get(update.node)
@@ -138,14 +138,14 @@ class RestartsSuspicions(Gossip):
 
 
 class SaysThingsOnce(Gossip):
-    """74. Each member sends a broadcast only once, regardless of cluster size."""
+    """Bug 74. Each member sends a broadcast only once, regardless of cluster size."""
 
     def _compute_retransmit_limit(self) -> int:
         return 1
 
 
 class WritesCountsInOneByte(Gossip):
-    """75. A packet can hold more than 255 messages, which overflows its one-byte count."""
+    """Bug 75. A packet can hold more than 255 messages, which overflows its one-byte count."""
 
     def _take_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         return super()._take_broadcasts(bytes_free, 10_000)

@@ -1,6 +1,6 @@
 """Raft cores with one known bug each.
 
-A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"Bug N" at the start of a docstring identifies the bug in `tests/support/mutants`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from splitbrain.impl.raft.progress import Progress
 
 
 class RepliesToVotesBeforeSync(Raft):
-    """1. The reply to a vote request is sent before term and vote are on disk."""
+    """Bug 1. The reply to a vote request is sent before term and vote are on disk."""
 
     def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, VoteReply):
@@ -47,8 +47,8 @@ class RepliesToVotesBeforeSync(Raft):
 
 
 class ForgetsVotes(Raft):
-    """2. The term is persisted, but the vote is not. (The quiet period after a restart is also removed, since
-    it would nearly hide the bug.)"""
+    """Bug 2. The term is persisted, but the vote is not. (The quiet period after a restart is also removed,
+    since it would nearly hide the bug.)"""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -62,21 +62,21 @@ class ForgetsVotes(Raft):
 
 
 class VotesTwice(Raft):
-    """3. Votes are not recorded, so every candidate in a term gets one."""
+    """Bug 3. Votes are not recorded, so every candidate in a term gets one."""
 
     def _should_grant_vote(self, message: RequestVote) -> bool:
         return message.term == self.term and self._is_log_up_to_date(message)
 
 
 class SkipsLogFreshness(Raft):
-    """4. A vote is granted without checking that the candidate's log is up to date."""
+    """Bug 4. A vote is granted without checking that the candidate's log is up to date."""
 
     def _is_log_up_to_date(self, message: RequestVote | RequestPreVote) -> bool:
         return True
 
 
 class AcceptsStaleTerms(Raft):
-    """6. AppendEntries from an old term is accepted as current."""
+    """Bug 6. AppendEntries from an old term is accepted as current."""
 
     def _on_append_entries(self, message: AppendEntries) -> None:
         super()._on_append_entries(msgspec.structs.replace(message, term=self.term))
@@ -89,7 +89,7 @@ class AcceptsStaleTerms(Raft):
 
 
 class CountsPreVotesAsVotes(Raft):
-    """8. A candidate counts late pre-votes as votes."""
+    """Bug 8. A candidate counts late pre-votes as votes."""
 
     def _on_pre_vote_reply(self, message: PreVoteReply) -> None:
         if self.role in (Role.PRE_CANDIDATE, Role.CANDIDATE) and message.granted:
@@ -97,7 +97,7 @@ class CountsPreVotesAsVotes(Raft):
 
 
 class CountsVotesOfNonvoters(Raft):
-    """11. Non-voters are asked for votes, and their votes count."""
+    """Bug 11. Non-voters are asked for votes, and their votes count."""
 
     def _start_election(self, transfer: bool = False) -> None:
         super()._start_election(transfer)
@@ -117,14 +117,14 @@ class CountsVotesOfNonvoters(Raft):
 
 
 class TimesOutAtOnce(Raft):
-    """12. The election timeout is not random."""
+    """Bug 12. The election timeout is not random."""
 
     def _randomize_timeout_ns(self, timeout_ns: int) -> int:
         return timeout_ns
 
 
 class CampaignsWithoutAsking(Raft):
-    """13. No pre-vote: a server that hears no leader keeps starting new terms."""
+    """Bug 13. No pre-vote: a server that hears no leader keeps starting new terms."""
 
     def _become_pre_candidate(self) -> None:
         self._start_election()
@@ -134,7 +134,7 @@ class CampaignsWithoutAsking(Raft):
 
 
 class SaysNothingWhenElected(Raft):
-    """26. A new leader appends no entry of its own, so it does not know the commit index until a client
+    """Bug 26. A new leader appends no entry of its own, so it does not know the commit index until a client
     writes."""
 
     def _append_entry(self, kind: EntryKind, data: bytes) -> int:
@@ -144,7 +144,7 @@ class SaysNothingWhenElected(Raft):
 
 
 class CommitsOldTermsByCounting(Raft):
-    """15. An entry of an earlier term is committed because a quorum has it (figure 8)."""
+    """Bug 15. An entry of an earlier term is committed because a quorum has it (figure 8)."""
 
     def _can_commit(self, index: int) -> bool:
         return True
@@ -161,7 +161,7 @@ class AcknowledgesBeforeReplication(Raft):
 
 
 class AcknowledgesBeforeSync(Raft):
-    """16. A follower acknowledges entries before they are on disk."""
+    """Bug 16. A follower acknowledges entries before they are on disk."""
 
     def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, AppendReply):
@@ -182,14 +182,14 @@ class RefusesBeforeSync(Raft):
 
 
 class CountsItselfUnsynced(Raft):
-    """17. The leader counts itself toward the quorum for entries that are not yet on its disk."""
+    """Bug 17. The leader counts itself toward the quorum for entries that are not yet on its disk."""
 
     def _get_own_match_index(self) -> int:
         return self._log.last_index
 
 
 class KeepsConflictingEntries(Raft):
-    """18. A follower keeps conflicting entries and appends the new ones after them."""
+    """Bug 18. A follower keeps conflicting entries and appends the new ones after them."""
 
     def _append_missing_entries(self, entries: tuple[Entry, ...]) -> None:
         new = tuple(entry for entry in entries if entry.index > self._log.last_index)
@@ -198,14 +198,14 @@ class KeepsConflictingEntries(Raft):
 
 
 class IgnoresPreviousTerm(Raft):
-    """20. The log consistency check compares the previous index but not its term."""
+    """Bug 20. The log consistency check compares the previous index but not its term."""
 
     def _has_previous_entry(self, message: AppendEntries) -> bool:
         return message.previous_index <= self._log.last_index
 
 
 class MatchesOnSending(Raft):
-    """22. matchIndex advances when entries are sent, not when they are acknowledged."""
+    """Bug 22. matchIndex advances when entries are sent, not when they are acknowledged."""
 
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
         super()._send_entries(progress, entries)
@@ -214,7 +214,7 @@ class MatchesOnSending(Raft):
 
 
 class AppliesBeforeCommit(Raft):
-    """24. Entries are applied before they are committed."""
+    """Bug 24. Entries are applied before they are committed."""
 
     def take_effects(self) -> Effects:
         self._advance_commit_index(self._log.last_index)
@@ -225,14 +225,14 @@ class AppliesBeforeCommit(Raft):
 
 
 class DropsAcknowledgedSuffix(Raft):
-    """29. A snapshot replaces the whole log, including acknowledged entries beyond it."""
+    """Bug 29. A snapshot replaces the whole log, including acknowledged entries beyond it."""
 
     def _log_has_last_entry_of_snapshot(self, message: InstallSnapshot) -> bool:
         return False
 
 
 class LabelsSnapshotsWithCommit(Raft):
-    """30. A snapshot of the applied state is labelled with the commit index."""
+    """Bug 30. A snapshot of the applied state is labelled with the commit index."""
 
     def compact(self, snapshot: Snapshot) -> None:
         index = max(snapshot.index, self.commit_index)
@@ -245,14 +245,14 @@ class LabelsSnapshotsWithCommit(Raft):
 
 
 class CountsItselfOnceRemoved(Raft):
-    """41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
+    """Bug 41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
 
     def _find_value_reached_by_quorum(self, own: int, others: list[int]) -> int:
         return super()._find_value_reached_by_quorum(own, others if self._is_voter else [*others, own])
 
 
 class OmitsMembershipFromSnapshots(Raft):
-    """32. A snapshot carries the previous snapshot's configuration."""
+    """Bug 32. A snapshot carries the previous snapshot's configuration."""
 
     def configuration_at(self, index: int) -> Configuration:
         return super().configuration_at(self.get_snapshot_index())
@@ -262,7 +262,7 @@ class OmitsMembershipFromSnapshots(Raft):
 
 
 class ChangesMembersAtOnce(Raft):
-    """37. Members are changed before an entry of the leader's own term is committed."""
+    """Bug 37. Members are changed before an entry of the leader's own term is committed."""
 
     def _check_may_change_configuration(self) -> None:
         if self._configurations.latest_index > self.commit_index:
@@ -270,14 +270,14 @@ class ChangesMembersAtOnce(Raft):
 
 
 class KeepsTruncatedConfiguration(Raft):
-    """40. A configuration stays in force though its entry was dropped."""
+    """Bug 40. A configuration stays in force though its entry was dropped."""
 
     def _truncate_log(self, first: int) -> None:
         self._log.truncate(first)
 
 
 class CountsContactOfNonvoters(Raft):
-    """42. Lease and check-quorum count replies from non-voters."""
+    """Bug 42. Lease and check-quorum count replies from non-voters."""
 
     def is_lease_valid(self, now_ns: int) -> bool:
         return bool(self._call_with_nonvoters_as_voters(super().is_lease_valid, now_ns))
@@ -293,7 +293,7 @@ class CountsContactOfNonvoters(Raft):
 
 
 class AcceptsWritesWhileHandingOver(Raft):
-    """43. Proposals are accepted while leadership is being transferred."""
+    """Bug 43. Proposals are accepted while leadership is being transferred."""
 
     def _check_may_propose(self) -> None:
         if self.role is not Role.LEADER:
@@ -304,8 +304,8 @@ class AcceptsWritesWhileHandingOver(Raft):
 
 
 class KeepsLeaseWhileHandingOver(Raft):
-    """50. A leader serves lease reads during a leadership transfer, when voters do not wait for the lease to
-    expire."""
+    """Bug 50. A leader serves lease reads during a leadership transfer, when voters do not wait for the lease
+    to expire."""
 
     def is_lease_valid(self, now_ns: int) -> bool:
         target, self.transfer_target = self.transfer_target, None
@@ -315,14 +315,14 @@ class KeepsLeaseWhileHandingOver(Raft):
 
 
 class ReadsWithoutQuorumRound(Raft):
-    """44. The leader confirms a read without a quorum round."""
+    """Bug 44. The leader confirms a read without a quorum round."""
 
     def _find_confirmed_round(self) -> int:
         return self._round
 
 
 class ReadsBeforeOwnTermCommit(Raft):
-    """46. A read is confirmed before an entry of the leader's own term is committed."""
+    """Bug 46. A read is confirmed before an entry of the leader's own term is committed."""
 
     @property
     def has_committed_in_own_term(self) -> bool:
@@ -330,7 +330,7 @@ class ReadsBeforeOwnTermCommit(Raft):
 
 
 class LeasesWithoutMargin(Raft):
-    """48. The lease has no margin for a leader whose clock is slower than the others'."""
+    """Bug 48. The lease has no margin for a leader whose clock is slower than the others'."""
 
     def is_lease_valid(self, now_ns: int) -> bool:
         margin_ns = self._config.heartbeat_timeout_ns - self._config.leader_lease_timeout_ns

@@ -1,6 +1,6 @@
 """Parts of an agent's I/O layer (its shell), with one known bug each.
 
-A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"Bug N" at the start of a docstring identifies the bug in `tests/support/mutants`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from splitbrain.impl.storage import format as log
 
 
 class ReadsWithoutQuorum(Driver):
-    """44. Any server that believes it leads answers consistent reads, and an isolated leader never steps
+    """Bug 44. Any server that believes it leads answers consistent reads, and an isolated leader never steps
     down."""
 
     def __init__(self, core: Raft, *others: Any) -> None:
@@ -47,7 +47,7 @@ class ReadsWithoutQuorum(Driver):
 
 
 class AnswersWithoutLease(Driver):
-    """51. A server answers default reads from local state without checking that it still leads."""
+    """Bug 51. A server answers default reads from local state without checking that it still leads."""
 
     def has_lease(self) -> bool:
         return True
@@ -71,13 +71,13 @@ class GoesByTheWall(Agent):
 
 
 class LeasesWithoutMarginByTheWall(GoesByTheWall):
-    """48. The lease has no margin for a leader whose clock is slower than the others'."""
+    """Bug 48. The lease has no margin for a leader whose clock is slower than the others'."""
 
     core = LeasesWithoutMargin
 
 
 class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
-    """44. The leader confirms a read without a quorum round."""
+    """Bug 44. The leader confirms a read without a quorum round."""
 
     core = ReadsWithoutQuorumRound
 
@@ -86,7 +86,7 @@ class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
 
 
 class ChecksWhenProposed(Driver):
-    """52. A compare-and-set is checked when it is proposed, not when it is applied."""
+    """Bug 52. A compare-and-set is checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
         decoded = self.machine.decode_command(command)
@@ -99,7 +99,7 @@ class ChecksWhenProposed(Driver):
 
 
 class AppliesByChance(StateMachine):
-    """62. A command's effect depends on the server that applies it."""
+    """Bug 62. A command's effect depends on the server that applies it."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode_command(data)
@@ -109,7 +109,7 @@ class AppliesByChance(StateMachine):
 
 
 class ForgetsSessions(StateMachine):
-    """33. A snapshot omits sessions and locks."""
+    """Bug 33. A snapshot omits sessions and locks."""
 
     def capture_view(self) -> StateView:
         view = super().capture_view()
@@ -123,7 +123,7 @@ class ForgetsSessions(StateMachine):
 
 
 class ChecksTransactionsWhenProposed(Driver):
-    """52. A transaction's guards are checked when it is proposed, not when it is applied."""
+    """Bug 52. A transaction's guards are checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
         decoded = self.machine.decode_command(command)
@@ -153,7 +153,7 @@ class _StoreWithoutRollback(Store):
 
 
 class AppliesTransactionsInPart(StateMachine):
-    """61. A failed transaction is partly applied."""
+    """Bug 61. A failed transaction is partly applied."""
 
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
@@ -161,7 +161,7 @@ class AppliesTransactionsInPart(StateMachine):
 
 
 class ReadsTransactionsAnywhere(Agent):
-    """51. Any server answers read-only transactions from its local state."""
+    """Bug 51. Any server answers read-only transactions from its local state."""
 
     async def request(self, request: Request[Any], options: RequestOptions = DEFAULT) -> Reply[Any]:
         if isinstance(request, txn.ReadOnlyTransaction):
@@ -195,7 +195,7 @@ class _DelayedWatchRegistry(WatchRegistry):
 
 
 class WatchesTooLate(StateMachine):
-    """57. A blocking query reads before it registers its watch, so it misses a change in between."""
+    """Bug 57. A blocking query reads before it registers its watch, so it misses a change in between."""
 
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
@@ -290,19 +290,19 @@ class NeverSyncs(_AgentWithFaultyDisk):
 
 
 class BelievesItsDisk(_AgentWithFaultyDisk):
-    """79. Records have no checksum."""
+    """Bug 79. Records have no checksum."""
 
     disk = _ChecksumIgnoringDisk
 
 
 class RenamesBeforeSyncing(_AgentWithFaultyDisk):
-    """82. A file is renamed into place before its content is synced."""
+    """Bug 82. A file is renamed into place before its content is synced."""
 
     disk = _NonAtomicReplaceDisk
 
 
 class ForgetsFolders(Agent):
-    """81. A directory is not synced after a rename. (Renames are normally rare, so here every write uses
+    """Bug 81. A directory is not synced after a rename. (Renames are normally rare, so here every write uses
     one.)"""
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
@@ -316,6 +316,6 @@ class ForgetsFolders(Agent):
 
 
 class CallsFullDisksSuccess(_AgentWithFaultyDisk):
-    """85. A write to a full disk is reported as successful."""
+    """Bug 85. A write to a full disk is reported as successful."""
 
     disk = _ErrorHidingDisk

@@ -1,6 +1,6 @@
 """State machines with one known bug each.
 
-A number at the start of a docstring identifies the bug in `tests/support/mutants`.
+"Bug N" at the start of a docstring identifies the bug in `tests/support/mutants`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from splitbrain.impl.state import StateMachine
 
 
 class RestoresIntoOldState(StateMachine):
-    """34. A snapshot is merged into the existing state, so deleted keys return."""
+    """Bug 34. A snapshot is merged into the existing state, so deleted keys return."""
 
     def restore_in_steps(self, data: bytes) -> Iterator[None]:
         pairs = self.store[PAIRS]
@@ -25,7 +25,7 @@ class RestoresIntoOldState(StateMachine):
 
 
 class CountsWritesByKey(StateMachine):
-    """60. ModifyIndex counts the writes to its key, so it restarts after a delete."""
+    """Bug 60. ModifyIndex counts the writes to its key, so it restarts after a delete."""
 
     def apply(self, index: int, data: bytes) -> Any:
         pairs, command = self.store[PAIRS], self.decode_command(data)

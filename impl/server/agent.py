@@ -149,8 +149,11 @@ class Agent:
     # --- Starting and stopping
 
     async def start(self) -> None:
-        """Start the agent. Raises OSError (a port is taken), CorruptData or DiskFailed; call `stop` after
-        those."""
+        """Start the agent.
+
+        Raises OSError if a port is taken, and CorruptData or DiskFailed if the stored state cannot be used.
+        After any of these errors, the caller must still call `stop`.
+        """
         if self.config.server:
             await self._start_server()
         if self.wan is not None:

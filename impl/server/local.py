@@ -220,10 +220,11 @@ class LocalState:
         config: AgentConfig | None = None,
         registrars: Mapping[str, str] | None = None,
     ) -> None:
-        """Save the services and checks that were registered through the API to disk, with their ACL tokens.
+        """Save the API-registered `services` and health checks (`probes`) to disk, with their ACL tokens.
 
-        Those that `config` defines are left out, and so are the check ids in `gone`. `registrars` has the
-        tokens of new registrations, by definition key. Nothing changes if the write fails.
+        Skip the services and checks that `config` defines, and the check ids in `gone`. `registrars` maps
+        "service/<id>" or "check/<id>" to the token of each new registration. If saving fails, the tokens in
+        memory are unchanged.
         """
         config = config or self._config
         defined = {one.id for one in config.services}, {one.id for one in config.checks}

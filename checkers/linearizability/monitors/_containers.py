@@ -113,10 +113,10 @@ class ContainerHistory:
         return [int(at) for at in both if at >= 0]
 
     def describe_missing_elements(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """Describe, for a message, the `missing` elements, which were inserted but never seen to be removed.
+        """Format the `missing` elements (inserted, but never seen removed) for an error message.
 
-        `crashed` lists removals of unknown outcome. If there are any, the text says that they explain at most
-        that many of the elements.
+        If there are removals of unknown outcome (`crashed`), add that these can account for at most
+        `len(crashed)` elements.
         """
         names = ", ".join(self.format_element(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
