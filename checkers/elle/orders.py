@@ -143,7 +143,7 @@ def find_anomalies(
             name, rank = format_cycle_anomaly_name(family, level), FAMILIES.index(family)
             if name not in forbidden or any(rank <= other and level <= at for other, at in explained):
                 continue
-            attempt = witness.search_acyclic_order(history, family, level, find_acyclic_order)
+            attempt = witness.search_acyclic_order(history, family, level, find_acyclic_transaction_order)
             try:
                 refuted = (
                     [] if attempt.explained else _find_unavoidable_cycles(history, family, level, attempt)
@@ -221,7 +221,7 @@ def refute_all_write_orders(
     return proof.wrong if proof else ()
 
 
-def find_acyclic_order(
+def find_acyclic_transaction_order(
     turn: NDArray[np.int64], history: HistoryWithDependencies, family: str, level: int
 ) -> list[int] | None:
     """Return an order of the transactions that causes no cycle of the type `family`, such as "G2".
@@ -594,4 +594,4 @@ Supposition = AssumedWriteOrder
 Wrong = CycleUnderAssumedWriteOrder
 find = find_anomalies
 refute = refute_all_write_orders
-settle = find_acyclic_order
+settle = find_acyclic_transaction_order

@@ -27,7 +27,7 @@ from splitbrain.checkers.elle.graph import Graph, add_process_or_realtime_edges
 
 OrderFinder = Callable[[NDArray[np.int64], HistoryWithDependencies, str, int], list[int] | None]
 """A function that finds a valid order of a short history, close to the given one
-(`orders.find_acyclic_order`)."""
+(`orders.find_acyclic_transaction_order`)."""
 
 TRIES = 5
 NEIGHBOURHOOD_RADIUS = 25

@@ -27,19 +27,19 @@ Complexity
     Amortised O(log w) per event, where w is the number of values written since the oldest open operation
     began. Memory: those w values, the values of crashed writes, and one value per key.
 
-Theory. A *version* is a written value. A *block* is the version of a plain write, and those derived from it
+Theory. A *version* is a written value. A *chain* is the version of a plain write, and those derived from it
 by cas. A version takes effect when the first operation that wrote or observed it completes, and that moment
-never changes afterwards. A block's earliest finish, f (`first`), is therefore fixed when the block appears.
-Its latest start, s (`last`), grows. A new block cannot cause a violation, because its f is later than every
-start. A violation arises only when an operation that began at t and observed a version of block B completes,
+never changes afterwards. A chain's earliest finish, f (`first`), is therefore fixed when the chain appears.
+Its latest start, s (`last`), grows. A new chain cannot cause a violation, because its f is later than every
+start. A violation arises only when an operation that began at t and observed a version of chain B completes,
 and:
 
 - a cas had replaced the version before t (`replaced`), or
-- another block C with f(C) < t must follow B, that is, f(B) < s(C). Then B had ended before t.
+- another chain C with f(C) < t must follow B, that is, f(B) < s(C). Then B had ended before t.
 
-The second test is a lookup in the *stairs*: the blocks sorted by f, without those that are hidden by a block
+The second test is a lookup in the *stairs*: the chains sorted by f, without those that are hidden by a chain
 with an earlier f and a later s. So s rises along the stairs, and the last stair with f < t has the greatest
-s. If that stair is B itself, a block C hidden by B can still end B. Then f(B) < s(C) <= s(B), and s(B) <
+s. If that stair is B itself, a chain C hidden by B can still end B. Then f(B) < s(C) <= s(B), and s(B) <
 f(C), because otherwise the two would already conflict. Zones that do not conflict do not overlap, so only B
 hides C. When C becomes hidden, its f is recorded in B's `over`.
 
@@ -86,8 +86,7 @@ class OnlineChecker(Protocol):
 class _WriteChain:
     """A value that a write stored, together with the values that compare-and-sets derived from it.
 
-    The module docstring calls this a block. Among the operations on these values, `first` is the earliest
-    completion and `last` the latest invocation.
+    Among the operations on these values, `first` is the earliest completion and `last` the latest invocation.
     """
 
     __slots__ = ("first", "last", "over")
@@ -96,21 +95,21 @@ class _WriteChain:
         self.first = first
         self.last = last
         self.over = NEVER
-        """The event at which a block that this one hides on the stairs proved that this one had ended."""
+        """The event at which a chain that this one hides on the stairs proved that this one had ended."""
 
 
 class _Version:
     """A written value, tracked from the invocation of its write."""
 
-    __slots__ = ("block", "made_from", "open", "replaced", "start", "value")
+    __slots__ = ("chain", "made_from", "open", "replaced", "start", "value")
 
     def __init__(self, value: Any, start: int, made_from: Any) -> None:
         self.value = value
         self.start = start
         self.made_from = made_from
         """The value that the cas expects, or `_WRITE` for a plain write."""
-        self.block: _WriteChain | None = None
-        """The version's block, or None until the write is known to have taken effect."""
+        self.chain: _WriteChain | None = None
+        """The version's chain, or None until the write is known to have taken effect."""
         self.replaced = NEVER
         """The event by which a cas had certainly replaced this version."""
         self.open = True
@@ -128,61 +127,61 @@ class _RegisterState:
     def __init__(self, name: int | str | None) -> None:
         self.name = name
         initial = _Version(None, -1, _WRITE)
-        initial.block = _WriteChain(-1, -1)
+        initial.chain = _WriteChain(-1, -1)
         initial.open = False
         self.versions: dict[Any, _Version] = {None: initial}
-        self.stairs = [initial.block]
+        self.stairs = [initial.chain]
         self.firsts = [-1]
         """The `first` of each stair, for binary search."""
 
-    def add_write_chain(self, block: _WriteChain) -> None:
-        """Start tracking `block`: a written value and the values that compare-and-sets derive from it.
+    def add_write_chain(self, chain: _WriteChain) -> None:
+        """Start tracking `chain`: a written value and the values that compare-and-sets derive from it.
 
         This is called once the write is known to have taken effect.
         """
-        under = bisect_left(self.firsts, block.last) - 1
-        if under >= 0 and (cover := self.stairs[under]).last > block.last:
-            cover.over = min(cover.over, block.first)
-        if block.last > self.stairs[-1].last:
-            self.stairs.append(block)
-            self.firsts.append(block.first)
+        under = bisect_left(self.firsts, chain.last) - 1
+        if under >= 0 and (cover := self.stairs[under]).last > chain.last:
+            cover.over = min(cover.over, chain.first)
+        if chain.last > self.stairs[-1].last:
+            self.stairs.append(chain)
+            self.firsts.append(chain.first)
 
-    def is_overwritten_before(self, version: _Version, block: _WriteChain, start: int) -> bool:
+    def is_overwritten_before(self, version: _Version, chain: _WriteChain, start: int) -> bool:
         """Return whether `version` was certainly overwritten before the event with index `start`.
 
-        `block` must be the write chain that `version` belongs to.
+        `chain` must be the write chain that `version` belongs to.
         """
-        if version.replaced < start or block.over < start:
+        if version.replaced < start or chain.over < start:
             return True
         under = bisect_left(self.firsts, start) - 1
         if under < 0:
             return False
         stair = self.stairs[under]
-        return stair is not block and stair.last > block.first
+        return stair is not chain and stair.last > chain.first
 
-    def record_observation(self, block: _WriteChain, start: int) -> None:
-        """Record that an operation invoked at the event `start` legally observed a value in `block`.
+    def record_observation(self, chain: _WriteChain, start: int) -> None:
+        """Record that an operation invoked at the event `start` legally observed a value in `chain`.
 
-        `block` is a written value together with those that compare-and-sets derived from it. The observation
+        `chain` is a written value together with those that compare-and-sets derived from it. The observation
         proves that the register still held one of those values at `start` or later.
         """
-        block.last = start
+        chain.last = start
         stairs, firsts = self.stairs, self.firsts
         under = bisect_left(firsts, start) - 1
-        if under >= 0 and (cover := stairs[under]) is not block and cover.last > start:
-            cover.over = min(cover.over, block.first)
+        if under >= 0 and (cover := stairs[under]) is not chain and cover.last > start:
+            cover.over = min(cover.over, chain.first)
             return
-        at = bisect_left(firsts, block.first)
-        if at == len(stairs) or stairs[at] is not block:
+        at = bisect_left(firsts, chain.first)
+        if at == len(stairs) or stairs[at] is not chain:
             if at and stairs[at - 1].last > start:
                 return  # still hidden
-            stairs.insert(at, block)
-            firsts.insert(at, block.first)
+            stairs.insert(at, chain)
+            firsts.insert(at, chain.first)
         above = at + 1
         while above < len(stairs) and stairs[above].last < start:
             hidden = stairs[above]
-            if hidden.last > block.first:
-                block.over = min(block.over, hidden.first)
+            if hidden.last > chain.first:
+                chain.over = min(chain.over, hidden.first)
             above += 1
         del stairs[at + 1 : above], firsts[at + 1 : above]
 
@@ -192,13 +191,13 @@ class _RegisterState:
         No operation that begins at or after `horizon` can legally observe them.
         """
         for value, version in list(self.versions.items()):
-            block = version.block
+            chain = version.chain
             if version.open:
                 continue
-            if block is None:
+            if chain is None:
                 dead = version.made_from is not _WRITE and version.made_from not in self.versions
             else:
-                dead = self.is_overwritten_before(version, block, horizon)
+                dead = self.is_overwritten_before(version, chain, horizon)
             if dead:
                 del self.versions[value]
         below = bisect_left(self.firsts, horizon) - 1
@@ -244,9 +243,9 @@ class OnlineRegisterChecker:
             return self._check_read(key, op, begun) if kind == "ok" else None
         begun.open = False
         if kind == "ok":
-            return None if begun.block is not None else self._record_write_took_effect(key, begun, op)
+            return None if begun.chain is not None else self._record_write_took_effect(key, begun, op)
         if kind == "fail":
-            if begun.block is not None:
+            if begun.chain is not None:
                 return _build_violation(op, "read of a failed write", f"{_format_value(begun)} had been read")
             del key.versions[begun.value]
         return None
@@ -288,20 +287,20 @@ class OnlineRegisterChecker:
         version = key.versions.get(make_hashable(op.value))
         if version is None:
             return _build_unwritten_value_violation(op, op.value)
-        block = version.block
-        if block is None:
+        chain = version.chain
+        if chain is None:
             violation = self._record_write_took_effect(key, version, op)
             if violation is not None:
                 return violation
-            block = version.block
-            assert block is not None
-        if start <= block.last and start <= version.replaced:
-            return None  # an operation that began later has observed the block already
-        if key.is_overwritten_before(version, block, start):
+            chain = version.chain
+            assert chain is not None
+        if start <= chain.last and start <= version.replaced:
+            return None  # an operation that began later has observed the chain already
+        if key.is_overwritten_before(version, chain, start):
             text = f"{_format_value(version)} had certainly been overwritten before that read began"
             return _build_violation(op, "stale read", text)
-        if start > block.last:
-            key.record_observation(block, start)
+        if start > chain.last:
+            key.record_observation(chain, start)
         return None
 
     def _record_write_took_effect(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
@@ -310,41 +309,41 @@ class OnlineRegisterChecker:
         If that write is a cas, the write of its expected value must have taken effect too, and so on. Return
         the violation that this causes, if any.
         """
-        chain = [version]
-        while chain[-1].made_from is not _WRITE:
-            before = key.versions.get(chain[-1].made_from)
+        lineage = [version]
+        while lineage[-1].made_from is not _WRITE:
+            before = key.versions.get(lineage[-1].made_from)
             if before is None:
-                return _build_unwritten_value_violation(op, chain[-1].made_from)
-            if before.block is not None:
+                return _build_unwritten_value_violation(op, lineage[-1].made_from)
+            if before.chain is not None:
                 break
-            if before in chain:
+            if before in lineage:
                 return _build_violation(
                     op, "circular compare-and-sets", f"{_format_value(version)} was derived from itself"
                 )
-            chain.append(before)
+            lineage.append(before)
         else:
-            root = chain.pop()
-            root.block = _WriteChain(op.index, root.start)
-            key.add_write_chain(root.block)
+            root = lineage.pop()
+            root.chain = _WriteChain(op.index, root.start)
+            key.add_write_chain(root.chain)
             before = root
-        for made in reversed(chain):
-            block = before.block
-            assert block is not None
+        for made in reversed(lineage):
+            chain = before.chain
+            assert chain is not None
             if before.replaced != NEVER:
                 text = (
                     f"{_format_value(before)} was replaced both by {_format_value(made)} and by another value"
                 )
                 return _build_violation(op, "lost update", text)
-            if key.is_overwritten_before(before, block, made.start):
+            if key.is_overwritten_before(before, chain, made.start):
                 text = (
                     f"{_format_value(before)} had certainly been overwritten before a cas replaced it by "
                     f"{_format_value(made)}"
                 )
                 return _build_violation(op, "stale read", text)
-            if made.start > block.last:
-                key.record_observation(block, made.start)
+            if made.start > chain.last:
+                key.record_observation(chain, made.start)
             before.replaced = op.index
-            made.block = block
+            made.chain = chain
             before = made
         return None
 

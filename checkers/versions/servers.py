@@ -7,7 +7,7 @@ Verifies
       value that the same server returned earlier.
     Concurrent reads are not ordered. A killed server may lose what it had applied, so each restart begins a
     new session. Nothing is checked while servers may restart without an event in the history
-    (`harness.faults.timeline.RestartIndex`).
+    (`harness.faults.timeline.NodeRestartTimeline`).
 
 Does not verify
     freshness, or monotonicity for a client that moves to another server. Concurrent writes are ordered only
@@ -42,7 +42,7 @@ from splitbrain.checkers.versions._seen import (
     find_session_guarantee_violations,
 )
 from splitbrain.checkers.versions._versions import VersionHistory, infer_versions
-from splitbrain.harness.faults.timeline import RestartIndex
+from splitbrain.harness.faults.timeline import NodeRestartTimeline
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -139,7 +139,7 @@ class ServerIncarnations:
         `nodes` are the servers that answer reads from their own state.
         """
         self._nodes = nodes
-        self._restarts = RestartIndex(history)
+        self._restarts = NodeRestartTimeline(history)
 
     def find_incarnation(self, node: str | None, event: int) -> tuple[str, int] | None:
         """Return the node's incarnation at the event, or None if the node is not tracked or may be

@@ -425,9 +425,8 @@ def find_first_non_link_fault(history: History) -> Op | None:
     return None
 
 
-class RestartIndex:
-    """An index of node restarts. It tells whether a node may have restarted between two events of a
-    history."""
+class NodeRestartTimeline:
+    """The node restarts in a history. It tells whether a node may have restarted between two events."""
 
     def __init__(self, history: History) -> None:
         self._replaced: dict[str, list[int]] = {}

@@ -23,7 +23,7 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.harness.systems import Operated, System, unknown_setting
+from splitbrain.harness.systems import Operated, System, get_unknown_setting_error
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.test import Test
 from splitbrain.nemesis import NemesisError
@@ -138,7 +138,7 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
             return f"`settings` must be a list of Setting, but has {setting!r}"
         if not isinstance(setting.values, list | tuple) or not setting.values:
             return f"{setting.name} needs a list of values, not {setting.values!r}"
-        if not setting.optional and (why := unknown_setting(system, setting.name)):
+        if not setting.optional and (why := get_unknown_setting_error(system, setting.name)):
             return why
     if not declared.nodes or not all(type(count) is int and count > 0 for count in declared.nodes):
         return f"`nodes` must list whole numbers of at least 1, not {declared.nodes!r}"
@@ -217,6 +217,6 @@ def _select_settings_to_vary(
 def _is_setting_accepted(test: Test, name: str, setting: str) -> bool:
     options = replace(test.options, extra={**(test.options.extra or {}), name: setting})
     try:
-        return unknown_setting(test.system, name) is None and test.system.missing(options) is None
+        return get_unknown_setting_error(test.system, name) is None and test.system.missing(options) is None
     except OSError:  # the agent cannot be run, which the first trial reports
         return False

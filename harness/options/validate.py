@@ -110,15 +110,15 @@ def _check_fault_options(options: Options) -> None:
 def _check_settings(options: Options) -> None:
     """Raise WrongOption if `--setting` or `--upgrade-to` names a setting or program that does not exist."""
     from splitbrain.harness import registry
-    from splitbrain.harness.systems import is_setting, unknown_setting
+    from splitbrain.harness.systems import get_unknown_setting_error, is_setting
 
     system = registry.create_system(get_option_value(options, "system"))
     for setting in get_option_value(options, "setting"):
-        if why := unknown_setting(system, setting) if is_setting(setting) else "must be NAME=VALUE":
+        if why := get_unknown_setting_error(system, setting) if is_setting(setting) else "must be NAME=VALUE":
             raise WrongOption(f"--setting={setting}: {why}")
     for change in get_option_value(options, "upgrade-to"):
         if (
-            why := unknown_setting(system, change)
+            why := get_unknown_setting_error(system, change)
             if is_setting(change)
             else _explain_unrunnable_command(options, change)
         ):
@@ -128,12 +128,12 @@ def _check_settings(options: Options) -> None:
 def _check_bug_option(options: Options) -> None:
     """Raise WrongOption if `--bug` names a bug that cannot be injected into the selected system."""
     from splitbrain.harness import registry
-    from splitbrain.harness.systems import unknown_bug
+    from splitbrain.harness.systems import get_unknown_bug_error
 
     if bug := get_option_value(options, "bug"):
         if get_option_value(options, "agent") is not None:
             raise WrongOption("--bug: known bugs are in the system's own agent, which --agent replaces")
-        if why := unknown_bug(registry.create_system(get_option_value(options, "system")), bug):
+        if why := get_unknown_bug_error(registry.create_system(get_option_value(options, "system")), bug):
             raise WrongOption(f"--bug={bug}: {why}")
 
 

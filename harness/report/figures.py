@@ -111,7 +111,7 @@ class Figure(Model):
             for name, value in values.items()
         }
         tags = [] if tag is None else [tag]
-        drawn = Model(glyph, tags=tags, **{name: Literal(spec) for name, spec in (given | same).items()})
+        drawn = Model(glyph, tags=tags, **{name: RawJson(spec) for name, spec in (given | same).items()})
         self._renderers.append(Model("GlyphRenderer", data_source=source, glyph=drawn, level=level))
         return self._renderers[-1]
 
@@ -145,7 +145,7 @@ def _make_axis(kind: str, label: str) -> Model:
 # --- As JSON
 
 
-class Literal:
+class RawJson:
     """A wrapper for a JSON value that goes into a Bokeh document as it is, without Bokeh's type encoding."""
 
     def __init__(self, value: Any) -> None:
@@ -159,7 +159,7 @@ def serialize_document(roots: Sequence[Model]) -> dict[str, Any]:
 
     def encode(value: Any) -> Any:
         match value:
-            case Literal():
+            case RawJson():
                 return value.value
             case Model():
                 if id(value) in written:

@@ -67,7 +67,7 @@ def list_failure_signatures(results: Results) -> list[str]:
     ]
 
 
-def list_verdict_symptoms(verdict: Verdict) -> list[str]:
+def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:
     """Return a short name for each kind of anomaly in an invalid verdict's evidence."""
     kinds = [str(one.details["kind"]) for one in verdict.evidence if "kind" in one.details] or [""]
     names = [
@@ -94,7 +94,7 @@ def _list_safety_symptoms(results: Results) -> list[str]:
     names = [_get_violation_symptom(problem) for problem in results.problems if problem.kind == "violation"]
     for verdict in results.verdicts:
         if verdict.valid == "invalid" and verdict.outcome == "safety":
-            names += list_verdict_symptoms(verdict)
+            names += list_verdict_anomaly_names(verdict)
     unlisted = _ORDER[BROKEN[_UNLISTED]] + 0.5
     return sorted(names, key=lambda name: _ORDER.get(name, unlisted))
 

@@ -111,7 +111,7 @@ def is_setting(text: str) -> bool:
     return re.match(r"[\w.-]+=", text) is not None
 
 
-def unknown_setting(system: System, setting: str) -> str | None:
+def get_unknown_setting_error(system: System, setting: str) -> str | None:
     """Return an error message if the system does not accept the name in "name=value", and otherwise None."""
     name = setting.partition("=")[0]
     if system.settings is None or name in system.settings or getattr(system, "accepts_other_settings", False):
@@ -122,7 +122,7 @@ def unknown_setting(system: System, setting: str) -> str | None:
     return f"{system.name} has no setting {name!r}; {known}"
 
 
-def unknown_bug(system: System, bug: str) -> str | None:
+def get_unknown_bug_error(system: System, bug: str) -> str | None:
     """Return an error message if `bug` is not one of the deliberate bugs in `system.bugs()`, and otherwise
     None."""
     known = system.bugs()
@@ -578,3 +578,8 @@ def tail_of_log(cluster: Cluster, node: str, lines: int = 15) -> str:
         f"  {node}| {line[:_LOG_LINE_MAX]}{'…' * (len(line) > _LOG_LINE_MAX)}\n"
         for line in text.splitlines()[-lines:]
     )
+
+
+# The names in earlier releases.
+unknown_bug = get_unknown_bug_error
+unknown_setting = get_unknown_setting_error

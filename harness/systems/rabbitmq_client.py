@@ -66,26 +66,28 @@ class _PublishingClient(RabbitClient):
 
     def __init__(self, address: str, is_stream: bool) -> None:
         super().__init__(address)
-        self._log = StreamQueueClient(self._parameters, is_stream)
+        self._stream_client = StreamQueueClient(self._parameters, is_stream)
         self._loop: asyncio.AbstractEventLoop | None = None
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        return await self._record_loop_and_get_stream_client().publish(messages, wait)
+        self._save_event_loop()
+        return await self._stream_client.publish(messages, wait)
 
     async def has_stream(self) -> bool:
-        return await self._record_loop_and_get_stream_client().has_stream()
+        self._save_event_loop()
+        return await self._stream_client.has_stream()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        return await self._record_loop_and_get_stream_client().read_stream(restart=restart)
+        self._save_event_loop()
+        return await self._stream_client.read_stream(restart=restart)
 
     def close(self) -> None:
         if self._loop is not None:
-            self._loop.call_soon_threadsafe(self._log.close)
+            self._loop.call_soon_threadsafe(self._stream_client.close)
         super().close()
 
-    def _record_loop_and_get_stream_client(self) -> StreamQueueClient:
+    def _save_event_loop(self) -> None:
         self._loop = asyncio.get_running_loop()
-        return self._log
 
 
 def connect(address: str, is_stream: bool) -> RabbitClient:

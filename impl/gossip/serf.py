@@ -120,7 +120,7 @@ class Gossip(SerfMembership):
         Raises MalformedMessage.
         """
         query = queries.decode(payload)
-        self._query_clock.witness(query.lamport_time)
+        self._query_clock.advance_past(query.lamport_time)
         if not self._recent_queries.add_if_new(query, self._query_clock.time):
             return
         if queries.should_rebroadcast(query):
@@ -216,7 +216,7 @@ class Gossip(SerfMembership):
 
     def _handle_user_event(self, event: EventMessage) -> bool:
         """Deliver a user event unless it is a duplicate or too old, and return whether to rebroadcast it."""
-        self._event_clock.witness(event.lamport_time)
+        self._event_clock.advance_past(event.lamport_time)
         size = self.config.event_buffer
         if event.lamport_time < max(self._event_time_min, self._event_clock.time - size):
             return False
@@ -253,7 +253,7 @@ class Gossip(SerfMembership):
             (self._query_clock, remote.query_time),
         ):
             # Subtract 1, because no message has used the peer's current time yet.
-            clock.witness(time - 1)
+            clock.advance_past(time - 1)
         left = dict.fromkeys(remote.left)
         for name in left:
             # The leave intent must have been newer than the member's status time.

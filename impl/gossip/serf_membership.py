@@ -56,14 +56,14 @@ LAMPORT_STEP_MAX = 2**32
 
 
 class LamportClock:
-    """A Lamport clock. `witness` advances it past a time seen in a message, by at most `LAMPORT_STEP_MAX`
-    per call."""
+    """A Lamport clock. `advance_past` (`Witness` in Serf) moves it past a time seen in a message, by at most
+    `LAMPORT_STEP_MAX` per call."""
 
     def __init__(self) -> None:
         # Start at 1, because 0 is the status time of a member without any intent.
         self.time = 1
 
-    def witness(self, time: int) -> None:
+    def advance_past(self, time: int) -> None:
         self.time = max(self.time, min(time + 1, self.time + LAMPORT_STEP_MAX))
 
     def increment(self) -> None:
@@ -314,7 +314,7 @@ class SerfMembership(Memberlist):
 
     def _handle_leave_intent(self, intent: LeaveIntent) -> bool:
         """Apply a leave intent, and return whether to rebroadcast it."""
-        self._clock.witness(intent.lamport_time)
+        self._clock.advance_past(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
             return self._buffer_intent_if_newer(intent)
@@ -341,7 +341,7 @@ class SerfMembership(Memberlist):
 
     def _handle_join_intent(self, intent: JoinIntent) -> bool:
         """Apply a join intent, and return whether to rebroadcast it."""
-        self._clock.witness(intent.lamport_time)
+        self._clock.advance_past(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
             return self._buffer_intent_if_newer(intent)

@@ -197,25 +197,25 @@ class StepRecorder:
                     self._in_flight[core._me.address, effect.to].append((effect.data, step))
 
     def _describe_gossip_message(self, message: wire.PacketMessage) -> str:
-        def to_node_name(name: str) -> str:
-            return self._nodes.get(name, name)
+        def member_to_node_name(member_name: str) -> str:
+            return self._nodes.get(member_name, member_name)
 
         match message:
             case wire.Ping():
                 return "Are you there?"
             case wire.IndirectPing():
-                return f"{to_node_name(message.node)} does not answer me: does it answer you?"
+                return f"{member_to_node_name(message.node)} does not answer me: does it answer you?"
             case wire.Ack():
                 return "Yes."
             case wire.Nack():
                 return "It does not answer me either."
             case wire.Suspect():
-                return f"{to_node_name(message.accuser)} suspects {to_node_name(message.node)}."
+                return f"{member_to_node_name(message.accuser)} suspects {member_to_node_name(message.node)}."
             case wire.Alive():
-                return f"{to_node_name(message.node)} is alive (incarnation {message.incarnation})."
+                return f"{member_to_node_name(message.node)} is alive (incarnation {message.incarnation})."
             case wire.Dead():
                 left = message.accuser == message.node
-                return f"{to_node_name(message.node)} {'has left' if left else 'is dead'}."
+                return f"{member_to_node_name(message.node)} {'has left' if left else 'is dead'}."
             case wire.User():
                 return ""
             case _:

@@ -219,6 +219,7 @@ MOVED_NAMES = {
     "harness.report.charts.clock_colours": "harness.report.charts.assign_clock_colours",
     "harness.report.cycle.Cycle": "harness.report.cycle.CycleDiagram",
     "harness.report.evidence.places": "harness.report.evidence.list_operation_indices",
+    "harness.report.figures.Literal": "harness.report.figures.RawJson",
     "harness.report.formatting.brief": "harness.report.formatting.remove_quoted_evidence",
     "harness.report.formatting.duration_text": "harness.report.formatting.format_duration",
     "harness.report.formatting.fault_line": "harness.report.formatting.summarize_fault",

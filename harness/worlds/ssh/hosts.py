@@ -125,7 +125,7 @@ class _HostsOptionParser:
         for name in groups:
             if any(map(_BASTION_GROUP.fullmatch, groups[name])):
                 self._resolver.bastions.add((name, None))
-        self._record_bastions(groups.keys() - set(names), inventory.make_candidate)
+        self._record_jump_hosts_of_unselected_hosts(groups.keys() - set(names), inventory.make_candidate)
         return self._resolve_hosts_except_bastions(
             [one for one in map(inventory.make_candidate, names) if one is not None], selection
         )
@@ -151,7 +151,7 @@ class _HostsOptionParser:
         candidates = {
             name: CandidateHost(name, openssh.SshArguments(name, (), path), str(path)) for name in declared
         }
-        self._record_bastions(declared.keys() - set(names), candidates.get)
+        self._record_jump_hosts_of_unselected_hosts(declared.keys() - set(names), candidates.get)
         hosts: list[Host] = []
         first: dict[object, Host] = {}
         for host in self._resolve_hosts_except_bastions([candidates[name] for name in names], selection):
@@ -191,7 +191,7 @@ class _HostsOptionParser:
                 chosen = chosen - matching if pattern[0] == "!" else chosen | matching
         return [name for name in groups if name in chosen]
 
-    def _record_bastions(
+    def _record_jump_hosts_of_unselected_hosts(
         self, unselected: Iterable[str], find: Callable[[str], CandidateHost | None]
     ) -> None:
         """Record the jump hosts (bastions) through which the `unselected` hosts are reached.

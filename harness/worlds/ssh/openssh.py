@@ -163,7 +163,7 @@ class SshHostResolver(ExitStack):
         self._hops = self._hops + 1 if depth else 0
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
             raise JumpHostLoopError(f"{where}: the jump hosts of {quote(name)} form a loop")
-        settings = self._evaluate_config(target, where)
+        settings = self._resolve_settings(target, where)
         host = _make_host_from_settings(name, target.destination, settings)
         for value in (host.name, host.hostname):
             _check_host_name(value, where)
@@ -229,19 +229,21 @@ class SshHostResolver(ExitStack):
                 elif port and (name, int(port)) != (host.hostname, host.port):
                     self.bastions.add((name, int(port)))
 
-    def _evaluate_config(self, target: SshArguments, where: str) -> Settings:
+    def _resolve_settings(self, target: SshArguments, where: str) -> Settings:
         if target not in self._settings:
             _check_host_name(target.destination, where)
             for option in target.options:
                 if not option.replace("\t", " ").isprintable():
                     raise SetupError(f"{where}: the ssh option {quote(option)} has a control character")
             has_ssh = shutil.which("ssh") is not None
-            self._settings[target] = (self._evaluate_with_ssh if has_ssh else self._evaluate_without_ssh)(
-                target, where
-            )
+            self._settings[target] = (
+                self._resolve_settings_with_ssh_command
+                if has_ssh
+                else self._resolve_settings_from_config_files
+            )(target, where)
         return self._settings[target]
 
-    def _evaluate_with_ssh(self, target: SshArguments, where: str) -> Settings:
+    def _resolve_settings_with_ssh_command(self, target: SshArguments, where: str) -> Settings:
         copy = self._copy_config(target.config)
         if not self._may_query_dns:
             target = self._disable_dns_lookups(target, where)
@@ -332,7 +334,7 @@ class SshHostResolver(ExitStack):
             self._texts[config] = read_text(config)
         return self._texts[config]
 
-    def _evaluate_without_ssh(self, target: SshArguments, where: str) -> Settings:
+    def _resolve_settings_from_config_files(self, target: SshArguments, where: str) -> Settings:
         """Compute the ssh settings for `target` on a machine that lacks the ssh command.
 
         This reads the configuration files directly, and supports only `Host` blocks. A `Match` line raises

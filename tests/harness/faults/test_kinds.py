@@ -115,7 +115,7 @@ def test_the_timeline_reads_values_of_any_form(operations):
     assert len(found) == starts
     assert sum(timeline.has_effect(one.value) for one in found) <= starts
     assert timeline.list_cluster_conditions(foreign)[0].is_fault_free
-    assert timeline.RestartIndex(foreign).get_process_generation("n1", -1) == 0
+    assert timeline.NodeRestartTimeline(foreign).get_process_generation("n1", -1) == 0
 
 
 def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):

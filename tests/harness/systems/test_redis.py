@@ -20,7 +20,7 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import registry
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.systems import Options, redis_admin, unknown_setting
+from splitbrain.harness.systems import Options, get_unknown_setting_error, redis_admin
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.redis import Redis, RedisKV, build_start_script
 from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
@@ -167,7 +167,7 @@ def test_only_one_server_that_always_syncs_promises_to_lose_nothing(
     ],
 )
 def test_the_server_validates_any_setting(name: str, value: str, rejection: str | None) -> None:
-    assert unknown_setting(Redis(), f"{name}={value}") is None
+    assert get_unknown_setting_error(Redis(), f"{name}={value}") is None
     found = Redis().missing(Options(NODES, servers=3, extra={name: value}))
     assert found is None if rejection is None else rejection in found
 
