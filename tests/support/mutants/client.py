@@ -12,7 +12,7 @@ from splitbrain.harness.worlds import Cluster
 
 
 class TakesTimeoutsForRefusals(Proconsul):
-    """27. An operation with an unknown outcome is reported as failed."""
+    """Bug 27. An operation with an unknown outcome is reported as failed."""
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
         return _TimeoutAsRefusalKV(await super().kv(cluster, options, node))
