@@ -45,6 +45,8 @@ class TrialFaults:
     moment: str = ""
     model: EntryRecord | None = None
     """An earlier trial in which the trigger occurred. Its workload, size, load and settings are reused."""
+    needs_loss_detection: bool = False
+    """Whether the faults aim at the last few writes, whose loss most workloads would not notice."""
 
     @property
     def nemesis(self) -> str:
@@ -136,7 +138,8 @@ class _FaultSampler:
         if not {POWER.name, DISK.name} <= set(self._kinds):
             return None
         target = self._random.choice([":all", ":all", ":leader"]) if self._has_peers else ""
-        return self.draw_timing_for_faults([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
+        faults = self.draw_timing_for_faults([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
+        return replace(faults, needs_loss_detection=True)
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership

@@ -51,6 +51,8 @@ _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
 _ATTEMPTS = 50
 """How often a seed draws again after a combination that cannot run."""
+_LOSS_DETECTORS = frozenset({"append", "ids", "kafka", "queue", "set", "stream"})
+"""The workloads that never overwrite an acknowledged write, so that the loss of a single one shows."""
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
@@ -77,7 +79,7 @@ def draw_trial(
         # A trial without faults can find only races, so it always has a high load.
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
-            name = _draw_workload(space, experience, random)
+            name = _draw_workload(space, faults, experience, random)
             words = [*_draw_load_options(given, nodes, assembly.find_workload(name), is_high, random)]
             words += _draw_settings(space, settings, random)
         else:
@@ -110,13 +112,18 @@ def _has_unsupported_power_cuts(options: Options, entry: EntryRecord) -> bool:
     )
 
 
-def _draw_workload(space: TrialSpace, experience: TrialStatistics, random: Random) -> str:
+def _draw_workload(
+    space: TrialSpace, faults: TrialFaults, experience: TrialStatistics, random: Random
+) -> str:
     """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
+    suitable = [
+        name for name in space.workloads if name in _LOSS_DETECTORS or not faults.needs_loss_detection
+    ]
     weights = {
         name: space.shares[name]
         * experience.compute_novelty_weight(name)
         / assembly.find_workload(name).time_limit
-        for name in space.workloads
+        for name in suitable or space.workloads
     }
     return experience.draw_underused_choice(weights, random)
 
