@@ -135,8 +135,11 @@ def test_a_hundred_trials_have_every_shape_of_fault():
 
 
 def test_a_single_node_often_loses_power_while_its_disk_is_slow():
-    space = build_trial_space([*SIMULATED, "--workload=set", "--nodes=1"])
-    assert sum(draw_trial(space, seed).nemesis == "disk,power" for seed in range(40)) >= 8
+    space = build_trial_space([*SIMULATED, "--workload=set,lock", "--nodes=1"])
+    drawn = [draw_trial(space, seed) for seed in range(40)]
+    workloads = [trial.workload for trial in drawn if trial.nemesis == "disk,power"]
+    assert len(workloads) >= 8 and set(workloads) == {"set"}
+    assert "lock" in {trial.workload for trial in drawn}
 
 
 def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
