@@ -11,7 +11,8 @@ Rules
    Jeffreys' prior, under which rates near 0 and 1 are the most likely. The first sighting does not count,
    because the bug was selected by it. So a bug seen in four runs of four is fixed after two clean ones, and a
    bug seen once in a hundred needs very many.
-4. A bug that returns after a fix is marked as back.
+4. A bug that returns after a fix is marked as back. Clean runs between two sightings in one night are no
+   fix, because the system did not change.
 5. A reason for unknown outcomes is not a bug, and is shown only in its own night. A failed set-up is shown
    only until that system starts in that world, because it is usually a typing mistake.
 """
@@ -185,7 +186,8 @@ def _build_bug(
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False
     for earlier, later in pairwise(shows):
-        if _count_passes_needed_to_confirm_fix(seen, earlier - begun + 1, later - earlier - 1) is None:
+        passes = _count_passes_needed_to_confirm_fix(seen, earlier - begun + 1, later - earlier - 1)
+        if passes is None or runs[tries[earlier]].night == runs[tries[later]].night:
             seen += 1
         else:
             begun, seen, again = later, 1, True

@@ -45,6 +45,7 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     assert all(getattr(again, name) == getattr(stored, name) for name in again.__struct_fields__)
     for page in ("index.html", "summary.md"):
         assert cause.description in Path("store", page).read_text()
+    assert "run that could show it" not in Path("store/index.html").read_text()
 
 
 def test_the_correct_agent_passes_the_same_trial_and_leaves_only_records(tmp_path):

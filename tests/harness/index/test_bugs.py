@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
 import pytest
 
 from splitbrain.harness.index import digests, nights, words
@@ -101,6 +102,13 @@ def test_a_fixed_bug_that_comes_again_is_back() -> None:
     assert words.describe_bug_history(again).startswith(
         "Back after being fixed with s 1.8: 1.7 did not show it"
     )
+
+
+def test_a_bug_is_not_fixed_and_back_within_one_night() -> None:
+    name = "20260301T220000"
+    runs = [msgspec.structs.replace(night.runs[0], night=name) for night in history("xxxx....x")]
+    found = lost([Night(name, runs)])
+    assert (found.status, found.seen, found.tried) == ("new", 5, 9)
 
 
 def test_a_run_without_a_verdict_mends_nothing() -> None:
