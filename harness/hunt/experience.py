@@ -25,10 +25,12 @@ class TrialStatistics:
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()
         self._drawn: Counter[str] = Counter()
+        self._has_appeared: dict[str, bool] = {}
+        """For each log text at which a trial aimed, whether any such trial saw it."""
         known: set[str] = set()
         for entry in entries:
-            is_aimed = any(word.startswith("--moment=") for word in entry.options)
-            self._drawn.update([entry.workload, *(entry.nemesis.split(",") if is_aimed else ())])
+            moment = next((word for word in entry.options if word.startswith("--moment=")), "")
+            self._drawn.update([entry.workload, *(entry.nemesis.split(",") if moment else ())])
             for run in entry.trial_runs[:1]:
                 assert run.trial is not None
                 choices = {entry.workload, *(name.partition(":")[0] for name in entry.nemesis.split(","))}
@@ -39,6 +41,15 @@ class TrialStatistics:
                     known.update(run.trial.symptoms)
                 for event in run.trial.events:
                     self.trials_by_event[event].append(entry)
+                if text := moment.partition(":")[2]:
+                    self._has_appeared[text] = self._has_appeared.get(text, False) or run.trial.aimed > 0
+
+    def is_never_logged(self, text: str) -> bool:
+        """Return whether trials have waited for this log text, and all in vain.
+
+        Log messages differ between the versions of a system.
+        """
+        return not self._has_appeared.get(text, True)
 
     def compute_novelty_weight(self, choice: str) -> float:
         """Return the factor, between WEIGHT_MIN and 1, by which to scale the weight of a workload or fault

@@ -155,6 +155,8 @@ class _FaultSampler:
         killing = [kind for kind in self._isolating if get_fault_kind(kind).kills]
         [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
         line = self._space.moments.get(action.partition(":")[2])
+        if line and self._experience.is_never_logged(line):
+            line = None
         moment = self._add_random_delay(
             self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
         )

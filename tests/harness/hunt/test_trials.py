@@ -112,6 +112,9 @@ def test_faults_aim_at_the_line_that_an_operation_logs(declare):
     assert aimed
     assert all(len(names) == 2 and "maintenance:vacuum" in names for names in aimed)
     assert any("backup" in trial.nemesis and moment_of(trial).startswith("action") for trial in drawn)
+    in_vain = TrialStatistics([judged(next(one for one in drawn if "vacuum begins" in moment_of(one)))])
+    later = [draw_trial(explored, seed, experience=in_vain) for seed in range(100)]
+    assert not any("vacuum begins" in moment_of(trial) for trial in later)
 
 
 def moment_of(trial):
