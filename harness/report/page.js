@@ -279,7 +279,7 @@
       if (touch) plot.toolbar.active_drag = null;
       paint(plot);
       DRAW[name]?.(plot);
-      const view = await views.build_protocol_diagram_data(plot);
+      const view = await views.build_view(plot);
       view.build(place);
       plots.set(name, plot);
       place.addEventListener("dblclick", () => act("all"));

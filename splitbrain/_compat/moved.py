@@ -147,9 +147,6 @@ MOVED = {
 """Modules: old path to new path."""
 
 MOVED_NAMES = {
-    "_compat.nemesis_process.Kill": "nemesis.kill.KillNemesis",
-    "_compat.nemesis_process.Pause": "nemesis.pause.PauseNemesis",
-    "_compat.nemesis_process.Power": "nemesis.power.PowerCutNemesis",
     "checkers._common.decimals.exact_sum": "checkers._common.decimals.sum_exactly",
     "checkers._common.decimals.is_rounded": "checkers._common.decimals.has_excess_digits",
     "checkers._common.describe.plain_text": "checkers._common.describe.format_value_unquoted",

@@ -41,7 +41,7 @@ class _Restoring(ConsulKV):
     async def write(self, key: str, value: Any) -> None:
         machine = states.empty()
         machine.apply(1, encode_command(Set(key, msgspec.json.encode(value))))
-        archive = await pack(ArchiveMetadata(1, 1, 0), machine.view().encode_chunks())
+        archive = await pack(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks())
         answer = await self._client.request("PUT", "/v1/snapshot", archive)
         if "nothing is restored" in answer.text():
             raise Refused(answer.text())

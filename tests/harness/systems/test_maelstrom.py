@@ -164,7 +164,7 @@ def test_topologies_are_maelstroms(topology: str, neighbours: str) -> None:
 
 def test_null_is_no_id() -> None:
     ask = AsyncMock(return_value={"type": "generate_ok", "id": None})
-    hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]), reject=SetupError)
+    hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]), fail_all_requests=SetupError)
     with pytest.raises(SetupError, match="n1 answered `generate` with the id null"):
         asyncio.run(Client(hub, "n1").generate("ids"))
 

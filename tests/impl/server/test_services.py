@@ -413,7 +413,7 @@ async def test_what_comes_while_the_catalog_is_told_of_something_else_is_told_ne
         if isinstance(request, Register):
             names = {one.name for one in request.services}
             if names == {"first"}:
-                await own.register(Service("c1", "second", "second"), ())
+                await own.register_service(Service("c1", "second", "second"), ())
             if "second" in names:
                 told.set()
             return Reply("")
@@ -421,7 +421,7 @@ async def test_what_comes_while_the_catalog_is_told_of_something_else_is_told_ne
 
     disk = SystemDisk(tmp_path)
     own = local.LocalState(config, make_system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
-    await own.register(Service("c1", "first", "first"), ())
+    await own.register_service(Service("c1", "first", "first"), ())
     telling = asyncio.create_task(own.run_catalog_sync_loop())
     try:
         async with asyncio.timeout(30):
