@@ -34,8 +34,9 @@ class Endless(WorldError):
 def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
     """Watch for infinite loops in simulated processes during the block.
 
-    If a process's callback uses `ENDLESS_SECONDS` of CPU time without returning, the simulation fails with
-    `Endless`.
+    The simulation fails with `Endless` once a callback has used between one and two times `ENDLESS_SECONDS`
+    of CPU time. Nothing is watched outside the main thread, without `setitimer`, or if SIGVTALRM has a
+    handler already.
     """
     if (
         not hasattr(signal, "setitimer")
