@@ -138,6 +138,8 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
     """Whether any deregistration has succeeded, or None before the first one completes."""
     to_deregister: ServiceInstance | None = None
     """An instance to deregister after the last heal, because faults defeated every earlier deregistration."""
+    has_retried: bool = False
+    """Whether that has been tried. It is tried once, so that the run ends with a registered instance."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()
@@ -172,8 +174,8 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
         if event.type != "ok":
             return msgspec.structs.replace(self, last_due=self.last_due or event.time >= self.last_ns)
         new = ServiceInstance(event.process % context.concurrency, str(event.key), event.value)
-        if event.time >= self.last_ns and self.has_deregistered is False:
-            return msgspec.structs.replace(self, to_deregister=new, has_deregistered=None)
+        if event.time >= self.last_ns and self.has_deregistered is False and not self.has_retried:
+            return msgspec.structs.replace(self, to_deregister=new, has_retried=True)
         return msgspec.structs.replace(self, running=(*self.running, new))
 
 

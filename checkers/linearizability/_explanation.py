@@ -91,7 +91,7 @@ class ZoneExplainer:
         guilty = int(self.columns.row[accused])
         ordering = self._find_reads_that_order_appends(operations)
         if ordering:
-            summary += f" The order of the appends is known because {self._describe_operation(ordering[0])}."
+            summary += " The evidence also has the reads that limit the order of the appends."
         named = sorted({*rows, *self.failed, *self.columns.row[ordering].tolist()})
         details = {
             "kind": kind,

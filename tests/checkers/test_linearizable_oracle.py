@@ -274,4 +274,5 @@ def test_the_evidence_has_the_read_that_orders_an_append_after_a_put() -> None:
     )
     agree(history, model="kv", oracle=strings_are_linearizable)
     [evidence] = Linearizable("kv").check(history).evidence
-    assert "The order of the appends is known because" in evidence.summary
+    assert {6, 7} <= set(evidence.operations)
+    assert "the reads that limit the order of the appends" in evidence.summary

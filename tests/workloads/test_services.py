@@ -6,6 +6,7 @@ from collections import Counter
 from typing import Any
 
 import msgspec
+import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Source
@@ -54,11 +55,12 @@ def test_after_the_last_heal_one_more_is_registered_by_whoever_can() -> None:
     assert registered[-1].type == "ok", "and then no more"
 
 
-def test_if_faults_defeat_every_deregistration_one_follows_the_last_heal() -> None:
+@pytest.mark.parametrize("always_fails", [False, True])
+def test_if_faults_defeat_every_deregistration_one_follows_the_last_heal(always_fails: bool) -> None:
     healed_ns = 5 * 10**9
 
     def complete(op: Op) -> Op:
-        fails = op.f == "deregister" and op.time < healed_ns
+        fails = op.f == "deregister" and (always_fails or op.time < healed_ns)
         return msgspec.structs.replace(op, type="fail" if fails else "ok", time=op.time + 10_000_000)
 
     paced = gen.clients(gen.limit(600, gen.stagger(0.02, ServiceGenerator(healed_ns // 2, healed_ns))))

@@ -155,7 +155,7 @@ async def test_nobody_sends_the_commands_of_the_log_from_outside(
             Token(ACCESSOR, SECRET), (PolicyOrRoleLink("00000000-0000-0000-0000-000000000001"),), is_new=True
         )
         root = mesh.PutRootCertificate(
-            mesh.RootCertificate("dc1", "a certificate whose key somebody has kept")
+            mesh.RootCertificate("dc1", "a certificate whose key an attacker holds")
         )
         for command in (forged, root):
             assert "only the leader does that" in await refused(running["c1"], command, ROOT)
