@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable
+import gc
+import os
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +23,20 @@ from tests.support.agents import (
 @pytest.fixture
 def anyio_backend() -> tuple[str, dict[str, Any]]:
     return "asyncio", {"use_uvloop": True}
+
+
+@pytest.fixture(autouse=True)
+def _prevent_stalls(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Remove the two stalls that outlast the lease of a `QuickRaft` leader on a busy machine.
+
+    A full garbage collection of pytest's heap stops all agents in this process, and a flush waits for the
+    writes of other tests. These agents never lose power, so they need no flush.
+    """
+    for flush in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, flush, lambda descriptor: None)
+    gc.freeze()
+    yield
+    gc.unfreeze()
 
 
 @pytest.fixture

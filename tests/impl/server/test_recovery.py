@@ -29,7 +29,7 @@ def write_peers(nodes: Sequence[Any]) -> None:
 async def test_a_lost_quorum_is_recovered_from_by_whoever_is_left(cluster: Any, eventually: Any) -> None:
     async with cluster(3) as c:
         leader = await c.leader()
-        await leader.put("key", b"value")
+        await leader.write("key", b"value")
         left = c.followers[0]
         await eventually(lambda: left.has_applied(leader), "replicated")
         await c.stop()
@@ -60,13 +60,13 @@ async def test_unequal_logs_become_one(cluster: Any, eventually: Any, written: i
     afterwards equal indexes had unequal entries."""
     async with cluster(5) as c:
         ahead = await c.leader()
-        await ahead.put("old", b"1")
+        await ahead.write("old", b"1")
         behind = c.followers[:2]
         for node in behind:
             await eventually(lambda node=node: node.has_applied(ahead), "replicated")
             await node.stop()
         for number in range(20):
-            await ahead.put(f"acknowledged{number}", b"x")
+            await ahead.write(f"acknowledged{number}", b"x")
         found = await go_on(c, ahead, behind, written, eventually)
         assert {f"new{number}" for number in range(written)} < found
 
@@ -82,11 +82,11 @@ async def go_on(c: Any, ahead: Any, behind: Sequence[Any], written: int, eventua
     await eventually(lambda: any(node.leads for node in behind), "one of them leads")
     leader = next(node for node in behind if node.leads)
     for number in range(written):
-        await leader.put(f"new{number}", b"y")
+        await leader.write(f"new{number}", b"y")
     await ahead.start()
     await eventually(lambda: any(node.leads for node in left), "one leads")
     leader = next(node for node in left if node.leads)
-    await leader.put("last", b"z")
+    await leader.write("last", b"z")
     for node in left:
         await eventually(lambda node=node: node.has_applied(leader), "replicated")
     [found] = {tuple(list_keys(node.agent._driver.machine.store, "")[1]) for node in left}
@@ -100,7 +100,7 @@ async def test_a_term_that_only_the_lost_knew_of_is_led_by_nobody_again(
     another one, and equal indexes of one term had unequal entries."""
     async with cluster(5) as c:
         first = await c.leader()
-        await first.put("old", b"1")
+        await first.write("old", b"1")
         behind = c.followers[:2]
         for node in behind:
             await eventually(lambda node=node: node.has_applied(first), "replicated")
@@ -110,18 +110,18 @@ async def test_a_term_that_only_the_lost_knew_of_is_led_by_nobody_again(
         await eventually(lambda: heir.leads, "handed over")
         ahead = await c.leader()
         for number in range(10):
-            await ahead.put(f"acknowledged{number}", b"x")
+            await ahead.write(f"acknowledged{number}", b"x")
         assert "last" in await go_on(c, ahead, behind, 30, eventually)
 
 
 async def test_a_recovery_that_was_cut_off_can_be_done_again(cluster: Any, eventually: Any) -> None:
     async with cluster(3) as c:
         ahead = await c.leader()
-        await ahead.put("old", b"1")
+        await ahead.write("old", b"1")
         behind = c.followers[0]
         await eventually(lambda: behind.has_applied(ahead), "replicated")
         await behind.stop()
-        await ahead.put("acknowledged", b"x")
+        await ahead.write("acknowledged", b"x")
         await c.stop()
         left = [ahead, behind]
         write_peers(left)
@@ -207,7 +207,7 @@ async def test_a_quorum_that_was_given_up_comes_back_and_changes_nothing(
     """It can elect a leader. Servers of the recovered cluster that met it stopped with a broken invariant."""
     async with cluster(5) as c:
         first = await c.leader()
-        await first.put("old", b"1")
+        await first.write("old", b"1")
         left, lost = c.followers[:2], [first, *c.followers[2:]]
         for node in left:
             await eventually(lambda node=node: node.has_applied(first), "replicated")
@@ -217,7 +217,7 @@ async def test_a_quorum_that_was_given_up_comes_back_and_changes_nothing(
             await node.start()
         await eventually(lambda: any(node.leads for node in left), "one of those who are left leads")
         leader = next(node for node in left if node.leads)
-        await leader.put("new", b"1")
+        await leader.write("new", b"1")
         await eventually(lambda: all(node.has_applied(leader) for node in left), "replicated")
         for node in left:
             await node.stop()
@@ -226,13 +226,13 @@ async def test_a_quorum_that_was_given_up_comes_back_and_changes_nothing(
         await eventually(lambda: any(node.leads for node in lost), "one of the lost leads")
         usurper = next(node for node in lost if node.leads)
         for number in range(5):
-            await usurper.put(f"usurped{number}", b"1")
+            await usurper.write(f"usurped{number}", b"1")
         for node in left:
             await node.start()
         await eventually(lambda: any(node.leads for node in left), "one of those who are left leads again")
         leader = next(node for node in left if node.leads)
         await eventually(lambda: "not one cluster" in caplog.text, "they have met")
-        await leader.put("last", b"1")
+        await leader.write("last", b"1")
         await eventually(lambda: all(node.has_applied(leader) for node in left), "replicated")
         for node in left:
             assert list_keys(node.agent._driver.machine.store, "")[1] == ["last", "new", "old"]
