@@ -29,7 +29,9 @@ QUICK_GOSSIP = replace(
     LOCAL,
     probe_interval_ns=200 * MILLISECOND_NS,
     leave_propagate_delay_ns=100 * MILLISECOND_NS,
-    # As on a LAN. With 2, news goes to two members: a third learns it 15 s later if one of them just died.
+    # News can be spent on members that have just died. Only the next push-pull then delivers it.
+    push_pull_interval_ns=3000 * MILLISECOND_NS,
+    # As on a LAN. With 2, news goes to only two members.
     retransmit_multiplier=4,
 )
 
