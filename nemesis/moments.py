@@ -13,7 +13,8 @@ and the history records that. The wait postpones the schedule and lengthens the 
 length. Clients keep working meanwhile.
 
 An operator's action may be what logs the line. So in a run with both, the actions keep their times, and each
-fault waits for its moment until the time limit (`MergedActionAndFaultSchedule`).
+fault waits for its moment until the time limit (`MergedActionAndFaultSchedule`). The faults share one
+schedule, so a fault that waits also prolongs any other fault that is active.
 """
 
 from __future__ import annotations

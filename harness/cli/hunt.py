@@ -163,7 +163,7 @@ def _run_hunt_and_print_summary(
     from splitbrain.harness.hunt.obstacles import HuntAborted
     from splitbrain.harness.index.hunt import summarize
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.store import EXIT_CODES, StoreError
+    from splitbrain.harness.store import EXIT_CODES, FAILED, StoreError
 
     stopped: tuple[str, int] | None = None
     try:
@@ -180,7 +180,12 @@ def _run_hunt_and_print_summary(
             _print_line(line)
     if stopped is None and not writer.record.entries:
         _print_line("The budget is too short for one trial: raise --budget.")
-    return EXIT_CODES[summary.outcome] if stopped is None else _print_error(*stopped)
+    if stopped is None:
+        return EXIT_CODES[summary.outcome]
+    message, code = stopped
+    if code != night.INTERRUPTED and summary.outcome in FAILED:
+        code = EXIT_CODES[summary.outcome]  # a failure that was found matters more than the early end
+    return _print_error(message, code)
 
 
 def _print_line(text: str) -> None:

@@ -113,11 +113,15 @@ def _check_trial_history(
     test: Test, history: History, problems: Sequence[Problem], crowding: CpuLoadMonitor | None
 ) -> Results:
     """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
+    is_overbooked = crowding is not None and crowding.is_overbooked
+    has_never_recovered = any(problem.kind == "recovery" for problem in problems) and not is_overbooked
+    if has_never_recovered:  # a late recovery in another phase does not excuse that
+        problems = [problem for problem in problems if problem.kind != "crowded"]
     results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
     if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated():
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
-    if crowding.is_overbooked or not any(problem.kind == "recovery" for problem in problems):
+    if not has_never_recovered:
         results.problems.append(ProblemRecord(kind="crowded", message=CROWDED))
         results.outcome, results.summary = decide_outcome(
             results.verdicts, results.problems, test.nemesis.safety_only

@@ -11,6 +11,8 @@ from splitbrain.harness.store.night import EntryRecord
 
 WEIGHT_MIN = 0.25
 """A choice that always fails may still hide another bug."""
+UNTRIED_WEIGHT = 4.0
+"""A slow system gets about 20 trials in ten minutes, and independent draws would leave out common faults."""
 
 
 class TrialStatistics:
@@ -25,15 +27,18 @@ class TrialStatistics:
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()
         self._drawn: Counter[str] = Counter()
+        self._drawn_kinds: set[str] = set()
         self._has_appeared: dict[str, bool] = {}
         """For each log text at which a trial aimed, whether any such trial saw it."""
         known: set[str] = set()
         for entry in entries:
             moment = next((word for word in entry.options if word.startswith("--moment=")), "")
             self._drawn.update([entry.workload, *(entry.nemesis.split(",") if moment else ())])
+            kinds = {name.partition(":")[0] for name in entry.nemesis.split(",")}
+            self._drawn_kinds |= kinds
             for run in entry.trial_runs[:1]:
                 assert run.trial is not None
-                choices = {entry.workload, *(name.partition(":")[0] for name in entry.nemesis.split(","))}
+                choices = {entry.workload, *kinds}
                 self._tried.update(choices)
                 if run.outcome in FAILED:
                     if known.issuperset(run.trial.symptoms):
@@ -59,6 +64,10 @@ class TrialStatistics:
         known.
         """
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
+
+    def compute_fault_weight(self, kind: str) -> float:
+        """Return the factor for a fault type's weight: UNTRIED_WEIGHT until a trial has drawn the type."""
+        return self.compute_novelty_weight(kind) if kind in self._drawn_kinds else UNTRIED_WEIGHT
 
     def draw_underused_choice(self, weights: Mapping[str, float], random: Random) -> str:
         """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials

@@ -219,9 +219,7 @@ class _FaultSampler:
     def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
         left, drawn = list(possible), []
         for _ in range(min(count, len(left))):
-            weights = [
-                _get_fault_weight(kind) * self._experience.compute_novelty_weight(kind) for kind in left
-            ]
+            weights = [_get_fault_weight(kind) * self._experience.compute_fault_weight(kind) for kind in left]
             drawn.append(self._random.choices(left, weights)[0])
             left.remove(drawn[-1])
         return drawn

@@ -32,16 +32,20 @@ class StartFailureDetector:
         search space, or if IN_A_ROW_MAX trials in a row did not start.
         """
         entries, why = self._record.entries, _get_start_failure_reason(ended)
+        # Otherwise the worker was killed, or a dependency or disk space was missing.
+        is_systems_fault = ended.outcome == "setup failed"
         if why is not None and ended is entries[0]:
-            raise HuntAborted(_describe_start_failure(f"{ended.system} does not start", ended))
-        if why is not None and ended is entries[1]:
+            what = f"{ended.system} does not start" if is_systems_fault else "the first trial could not run"
+            raise HuntAborted(_describe_start_failure(what, ended))
+        if (is_systems_fault or ended.state == "skipped") and ended is entries[1]:
             self._suspects_settings = bool(_get_setting_arguments(ended) - _get_setting_arguments(entries[0]))
         if self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
             raise HuntAborted(_describe_start_failure(what, entries[1]))
         self._in_a_row = 0 if why is None else self._in_a_row + 1
         if self._in_a_row >= IN_A_ROW_MAX and not self._suspects_settings:
-            raise HuntAborted(_describe_start_failure(f"{IN_A_ROW_MAX} trials in a row did not start", ended))
+            what = "did not start" if is_systems_fault else "could not run"
+            raise HuntAborted(_describe_start_failure(f"{IN_A_ROW_MAX} trials in a row {what}", ended))
 
 
 def _get_start_failure_reason(entry: EntryRecord) -> str | None:

@@ -9,7 +9,8 @@ Rules
 4. Faults that no system promises to survive (`nemesis.list_unsurvivable_fault_factories`) are not drawn.
 5. The first trial has no drawn setting, and the second has all. So a system that does not start and a
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
-6. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
+6. A trial that could break no promise is drawn again, unless the user's options leave no other.
+7. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
 from splitbrain.harness.store.night import EntryRecord, NightRecord
+from splitbrain.harness.systems import Promise
 from splitbrain.harness.test import Workload
 
 Settings = Literal["none", "all", "some"]
@@ -51,6 +53,8 @@ _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
 _ATTEMPTS = 50
 """How often a seed draws again after a combination that cannot run."""
+_UNPROMISED_MAX = 3
+"""How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
 _LOSS_DETECTORS = frozenset({"append", "ids", "kafka", "queue", "set", "stream"})
 """The workloads that never overwrite an acknowledged write, so that the loss of a single one shows."""
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
@@ -73,6 +77,7 @@ def draw_trial(
     """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run."""
     random, given = Random(f"{seed}/hunt"), parse_options(space.fixed, "hunt")
     experience = experience or TrialStatistics()
+    unpromised: list[EntryRecord] = []
     for _ in range(_ATTEMPTS):
         nodes = random.choice(space.nodes)
         faults = draw_faults(space, given, nodes, experience, random)
@@ -90,23 +95,30 @@ def draw_trial(
         # The user's options come last, so they override the drawn ones.
         options = parse_options([*words, *space.fixed])
         entry = plan.build_entry(options, name, seed)
-        if entry.state == "planned" and (
-            get_option_value(given, "nemesis") or not _has_unsupported_power_cuts(options, entry)
-        ):
+        if entry.state != "planned":
+            continue
+        promise = assembly.build_test(resolve.build_test_record(options, name, entry.nemesis)).promise
+        if not get_option_value(given, "nemesis") and _has_unsupported_power_cuts(entry, promise):
+            continue
+        if promise is None or promise.given or settings != "some":
             return entry
+        unpromised.append(entry)
+        if len(unpromised) == _UNPROMISED_MAX:
+            break
+    if unpromised:
+        return unpromised[0]
     raise plan.PlanError(entry.reason)
 
 
-def _has_unsupported_power_cuts(options: Options, entry: EntryRecord) -> bool:
+def _has_unsupported_power_cuts(entry: EntryRecord, promise: Promise | None) -> bool:
     """Return whether the trial has power cuts although the system promises nothing after a power cut.
 
     Such a trial could show neither a safety violation nor a failure to recover.
     """
     kinds = (KINDS.get(name.partition(":")[0]) for name in entry.nemesis.split(","))
-    if not any(kind is not None and kind.loses_unsynced for kind in kinds):
+    if promise is None or not any(kind is not None and kind.loses_unsynced for kind in kinds):
         return False
-    promise = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis)).promise
-    return promise is not None and any(
+    return any(
         one.after == "power cut" and one.count == 1 and not one.nodes and not one.recovers
         for one in promise.unless
     )

@@ -60,7 +60,7 @@ class Recovery:
 
         Recovery needs three things: every node with a client has served a request, the task `settling` has
         finished, and the workload's `recovery_seconds` have passed. If that takes longer than the system's
-        `recovery_bound`, add a problem to the run.
+        `recovery_bound`, add a problem to the run. A hunt's trial does not wait for a node that has crashed.
         """
         test = self.test
         healed = self.driver.now()
@@ -83,6 +83,12 @@ class Recovery:
             answered[event.node] = event.time
             if event.type == "ok" and event.node is not None:
                 silent.discard(event.node)
+            if self._has_trial_crashed():
+                # Nothing restarts the node, so waiting for the bound would only cost the hunt its budget.
+                has_failed_over = event.time >= healed + gen.nanoseconds(
+                    test.system.fault_seconds(test.options)
+                )
+                return has_failed_over or not any(map(self.cluster.running, silent))
             if silent or not settling.done():
                 return False
             return event.time >= max(earliest, max(free, settling.result()) + lasting)
@@ -132,6 +138,8 @@ class Recovery:
                 await self.driver.idle_until(deadline)
         if left is None or self.problems.is_fatal():
             return None
+        if self._has_trial_crashed():
+            return gen.clients(left)
         if (
             unasked
             and script is None
@@ -166,8 +174,14 @@ class Recovery:
         has_timed_out = self.driver.now() >= deadline and not self.problems.has_kind("interrupted")
         if self.crowding is None or not has_timed_out:
             return False
-        has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
-        return not has_crashed and self.crowding.should_extend_timeout()
+        return not self._has_trial_crashed() and self.crowding.should_extend_timeout()
+
+    def _has_trial_crashed(self) -> bool:
+        """Return whether this is a hunt's trial in which a node is down because it exited on its own."""
+        return self.crowding is not None and any(
+            not one.expected and one.node not in self.left_out and not self.cluster.running(one.node)
+            for one in self.cluster.exits
+        )
 
     def _add_recovery_problem(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9

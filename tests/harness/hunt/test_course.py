@@ -220,6 +220,18 @@ def test_only_several_failed_starts_in_a_row_stop_the_hunt(script, tmp_path, cap
     assert "4 trials in a row did not start" in capsys.readouterr().err
 
 
+def test_a_hunt_that_stops_early_has_the_exit_code_of_its_failure(script, capsys):
+    script += [LOST, VALID, VALID, VALID, VALID, DEAD, DEAD, DEAD, DEAD]
+    assert main([*HUNT, "--trials=20"]) == 1
+    assert "4 trials in a row did not start" in capsys.readouterr().err
+
+
+def test_a_killed_worker_is_not_blamed_on_the_system(monkeypatch, capsys):
+    monkeypatch.setattr(Scripted, "receive_update", lambda self: None)
+    assert main([*HUNT, "--trials=20"]) == 5
+    assert "the first trial could not run: " in capsys.readouterr().err
+
+
 PLAN = """
 [[hunts]]
 system = "memory"

@@ -177,6 +177,27 @@ def test_power_cuts_are_drawn_only_with_settings_that_promise_to_survive_them(de
     assert cuts and all("--setting=sync=always" in trial.options for trial in cuts)
 
 
+def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declare):
+    def promises(self, options):
+        return {"register": Promise("Linearizable", given="sync" in (options.extra or {}))}
+
+    declare(promises=promises, settings=("sync",), search_space=SearchSpace([Setting("sync", ["always"])]))
+    space = build_trial_space(OWN)
+    assert sum("--setting=sync=always" in draw_trial(space, seed).options for seed in range(60)) > 50
+    unpromised = build_trial_space([*OWN, "--workload=register"])
+    assert "--setting=sync=always" not in draw_trial(unpromised, 0, "none").options
+
+
+def test_a_short_hunt_leaves_no_common_fault_out():
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    for hunt in range(10):
+        entries = []
+        for number in range(12):
+            entries.append(draw_trial(space, 100 * hunt + number, experience=TrialStatistics(entries)))
+        kinds = {name.partition(":")[0] for entry in entries for name in entry.nemesis.split(",")}
+        assert {"kill", "partition", "pause"} <= kinds
+
+
 def test_a_short_hunt_leaves_no_workload_out():
     names = ["register", "lock", "append", "gossip"]
     space = build_trial_space([*SIMULATED, f"--workload={','.join(names)}"])
