@@ -144,11 +144,14 @@ class _ClientRegistry:
         A semaphore limits how many constructors use the CPU at a time, and this releases one of its slots.
         `thread` runs the constructor, and `made` is the future of its result.
         """
-        ran, before = thread.cpu_seconds(), -1.0
-        while not made.done() and ran > before:
-            await asyncio.wait([made], timeout=_IDLE_SECONDS)
-            ran, before = thread.cpu_seconds(), ran
-        self._slots.release()
+        before = -1.0
+        try:
+            # The thread may have ended once `made` is done, so that check comes first.
+            while not made.done() and (ran := thread.cpu_seconds()) > before:
+                before = ran
+                await asyncio.wait([made], timeout=_IDLE_SECONDS)
+        finally:
+            self._slots.release()
 
     async def _call_client_method(self, number: int, method: str, arguments: Any, keywords: Any) -> Any:
         function = partial(getattr(self._clients[number], method), *arguments, **keywords)

@@ -85,4 +85,4 @@ def test_a_trial_does_not_wait_for_a_node_that_has_crashed(tmp_path, monkeypatch
     [run] = entry.runs
     assert run.outcome == "crashed"
     assert LATE not in run.trial.symptoms
-    assert max(event.time for event in History.read(tmp_path / run.folder / "history.jsonl")) < 30e9
+    assert History.read(tmp_path / run.folder / "history.jsonl").time.max() < 30e9
