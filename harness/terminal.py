@@ -15,8 +15,8 @@ _UNSAFE = re.compile(
 
 
 def make_printable(text: str) -> str:
-    r"""Return the text as one line that cannot control a terminal. Unsafe characters become `\x1b`, `\n`, ...
+    r"""Escape the control characters in `text`, so that it is safe to print to a terminal.
 
-    Apply it to each line of a message, not to the joined lines.
+    For example, ESC becomes `\x1b`. Newlines are escaped too, so call this on each line of a longer message.
     """
     return _UNSAFE.sub(lambda match: match[0].encode("unicode_escape").decode(), text)

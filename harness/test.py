@@ -157,9 +157,9 @@ class Workload(Protocol):
         return None
 
     def waits(self, operation: Operation) -> float:
-        """Return how many seconds the operation asks the system to block, as a blocking query does.
+        """Return how many seconds the operation is meant to block, such as the wait time of a blocking query.
 
-        A response counts as late if it takes a second longer than that. The default is 0.
+        The harness allows this time plus one second before it counts the response as late. The default is 0.
         """
         return 0.0
 
@@ -294,10 +294,9 @@ class FallbackFaults:
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """A nemesis bundled with its fault schedule, the operations that undo its faults, and their style in
-    charts.
+    """A nemesis together with its fault schedule. `nemesis.compose` combines several packages into one.
 
-    See `nemesis.compose`.
+    A package also has the operations that heal its faults, and says how charts draw those faults.
     """
 
     name: str

@@ -51,7 +51,10 @@ class Evidence(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Models(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The consistency models that were checked, by their names in docs/reference/transactions.md."""
+    """The consistency models that a history was checked against, such as "serializable".
+
+    docs/reference/transactions.md lists their names.
+    """
 
     promised: list[str]
     """The models that the system promises. They decide the verdict."""

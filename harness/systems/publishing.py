@@ -25,7 +25,8 @@ class Publishing(Protocol):
         ...
 
     async def has_stream(self) -> bool:
-        """Return False if the system reports that the stream does not exist."""
+        """Return whether the stream exists. The result is False only if the system reports that it does
+        not."""
         ...
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
@@ -72,11 +73,10 @@ class AcknowledgementTracker:
             self._answered.set()
 
     async def collect_acknowledgements(self, wait: float) -> Sequence[Record]:
-        """Wait up to `wait` seconds for responses, and return the acknowledgements received since the last
-        call.
+        """Return the acknowledgements that have arrived since the last call.
 
-        It waits for the messages sent since the last call. If none was sent and no acknowledgement is ready,
-        it waits for all pending messages.
+        First wait up to `wait` seconds for the server to respond to the messages sent since that call. If
+        there are no new messages and no new acknowledgements, wait for all older pending messages instead.
         """
         if self.pending and not self._acknowledged and not self._has_sent:
             self._awaited.update(self.pending)

@@ -118,8 +118,11 @@ class PySyncObj(System):
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every node has caught up, if the run uses stale reads. In other read modes, return
-        True."""
+        """Return whether the cluster has recovered enough for the final reads.
+
+        With stale reads, every node must be able to commit, and must see all members. In the other read
+        modes, the result is always True.
+        """
         return options.reads != "stale" or await self.is_whole(cluster, options)
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Client:
@@ -129,8 +132,11 @@ class PySyncObj(System):
         await _call_node(cluster, node, "compact")
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Wipe the node's disk, and mark the node as replaced. At its next start, it asks its peers to remove
-        it and add it again."""
+        """Wipe the node's disk, and mark the node as replaced.
+
+        When a marked node starts, it has its peers remove it from the cluster and add it back as a new
+        member.
+        """
         await cluster.write(node, "replaced", b"")
         await cluster.wipe(node)
 

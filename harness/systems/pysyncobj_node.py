@@ -87,8 +87,11 @@ class Table(SyncObjConsumer):  # type: ignore[misc]
 
 
 class Node:
-    """One member of the cluster. An HTTP request for `/NAME` calls the public method NAME, which raises
-    NodeRequestFailed if it does not succeed."""
+    """One member of the PySyncObj cluster, with the handlers of its HTTP API.
+
+    Each public method is an endpoint: a request for `/commit` calls `commit`. A method that fails raises
+    NodeRequestFailed.
+    """
 
     def __init__(self, settings: dict[str, Any], address: str, peers: list[str]) -> None:
         self._table = Table()

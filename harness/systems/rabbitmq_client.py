@@ -61,8 +61,10 @@ class RabbitClient:
 
 
 class _PublishingClient(RabbitClient):
-    """A `RabbitClient` that also implements the `Publishing` protocol. Those methods are asynchronous, and
-    run on the event loop."""
+    """A `RabbitClient` that also implements the `Publishing` protocol.
+
+    The inherited methods block, but the `Publishing` methods are coroutines that run on the event loop.
+    """
 
     def __init__(self, address: str, is_stream: bool) -> None:
         super().__init__(address)

@@ -26,9 +26,9 @@ _PREFETCH = 2000
 
 
 class StreamQueueClient:
-    """One client's publisher and reader for the queue of the workload `stream`.
+    """A client that publishes to, and reads from, the queue that the `stream` workload uses.
 
-    `is_stream` says that the queue is a RabbitMQ stream, which keeps messages after they are consumed.
+    Pass `is_stream=True` if that queue is a RabbitMQ stream, which keeps messages after they are consumed.
     """
 
     def __init__(self, parameters: Any, is_stream: bool) -> None:

@@ -76,7 +76,7 @@ def uses_khepri(options: Options, version: str) -> bool:
 
 
 def build_queue_arguments(options: Options, kind: str) -> dict[str, Any]:
-    """Return the arguments that declare a queue of this kind."""
+    """Return the AMQP arguments for declaring a queue of the type `kind`, such as "quorum" or "stream"."""
     if kind == "quorum":
         return _QUORUM | _parse_queue_argument_settings(options)
     return {"x-queue-type": "stream"} if kind == "stream" else {}

@@ -188,7 +188,7 @@ class Redis(System):
 
 
 def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
-    """Return the faults after which a single server may have lost writes."""
+    """Return the kinds of fault that can make a Redis server lose writes, given its persistence settings."""
     syncs = collect_setting_values(options, "appendfsync", "everysec")
     # With everysec the server also postpones the write itself while an fsync is in progress.
     if "everysec" in syncs or "no" in collect_setting_values(options, "appendonly", "yes"):

@@ -32,9 +32,10 @@ return found"""
 
 
 class RedisKV:
-    """A workload's client that stays connected to the node that was the master when the client was opened.
+    """A workload's key-value client for Redis. It stores values as JSON.
 
-    It stores values as JSON. Each write waits until `replicas` replicas have confirmed it.
+    It connects to the current master, and stays with that node even after a failover. The argument `replicas`
+    is the number of replicas that must confirm each write.
     """
 
     def __init__(self, sentinels: Sequence[str], replicas: int = 0) -> None:

@@ -175,11 +175,11 @@ class RedisCluster(Redis):
     # --- Replicated
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """Return the state to compare between nodes: the slot owners that this node sees, and the workload's
-        keys.
+        """Return the node's state, for comparison with the other nodes.
 
-        The workload's keys are all in one shard. If the node belongs to another shard, the keys are read from
-        the master that it considers their owner.
+        The state consists of the slot owners that the node sees, and the workload's keys with their values.
+        Those keys are all in one shard. For a node outside that shard, they are read from the shard's master
+        according to that node.
         """
         from splitbrain.harness.history import Versioned
 
@@ -317,7 +317,7 @@ class ClusterKV(RedisKV):
             raise Refused(f"no cluster: {error}") from error
 
     def close(self) -> None:
-        """Leave the shared connections open for the other clients."""
+        """Do nothing. The connections are shared with other clients, so they must stay open."""
 
     def _execute(self, *command: Any, replicas: int = 0) -> Any:
         try:
@@ -347,7 +347,7 @@ class ClusterKV(RedisKV):
 
 
 def _is_caused_by_lost_connection(error: BaseException) -> bool:
-    """Return whether the error was raised while a lost connection or a timeout was being handled."""
+    """Return whether the chain of exceptions that led to `error` has a connection error or a timeout."""
     earlier = error.__context__
     if earlier is None:
         return False

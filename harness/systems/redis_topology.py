@@ -133,9 +133,10 @@ class SlotMigrator:
             self.confirm_agreed_migrations(list(views.values()))
 
     async def _migrate_slot(self, cluster: Cluster, entry: str) -> None:
-        """Move a slot with a few keys to a random other shard, in the steps of `redis-cli --cluster reshard`.
+        """Write a few keys to an unused hash slot, and move that slot to another shard, chosen at random.
 
-        Raises Refused or Indeterminate.
+        The steps are those of `redis-cli --cluster reshard`. `entry` is the node to ask for the current slot
+        owners. Raises Refused or Indeterminate on failure.
         """
         async with self.lock:
             view = await fetch_cluster_view(cluster, entry, LOOKUP_SECONDS)
@@ -195,12 +196,13 @@ class SlotMigrator:
             del self._complete[slot]
 
     def describe_slot_owners(self, view: ClusterView, names: Mapping[str, str], node: str) -> dict[str, str]:
-        """Return the slot owners in `view`, the view of `node`, as entries such as `{"slot 7": "owned by
-        n2"}`.
+        """Describe the slot owners that one node sees, with entries such as `{"slot 7": "owned by n2"}`.
 
-        The harness compares these entries between nodes, and fails the run if they differ. An unowned slot or
-        a reverted migration is an error even if all nodes agree on it. Its entry therefore has the node's
-        name in the key, which makes the nodes differ. `names` maps addresses to node names.
+        `view` is the cluster as `node` sees it, and `names` maps addresses to node names.
+
+        The harness fails the run if these entries differ between nodes. An unowned slot or a reverted
+        migration must fail the run even if all nodes agree on it. The key of such an entry therefore includes
+        the node's name, so that it never matches another node's.
         """
         members = view.list_slot_owners()
         owners = [names.get(one.address, one.id) if one else "no node" for one in members]

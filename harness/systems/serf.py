@@ -91,13 +91,17 @@ class Serf(System):
         return {one["name"]: "left" if one["status"] == "leaving" else one["status"] for one in members}
 
     def membership_bounds(self, options: Options) -> MembershipBounds:
-        """Return the protocol's worst-case bounds, assuming that no datagram is lost.
+        """Return the longest that Serf may take to detect a failure, and to converge after a partition.
 
-        Detection: each member is probed at least once in two rounds (SWIM, section 4.3), and then stays
-        suspect for the longest timeout if no other agent confirms it (memberlist, suspicion.go). Convergence:
-        at each interval an agent reconnects to one failed member (serf.go, reconnect). Each side then learns
-        that the other considers it dead, and refutes that. An agent that misses the refutation learns it at
-        the next push/pull.
+        Both bounds assume that no datagram is lost.
+
+        Detection: each member is probed at least once in two rounds (SWIM, section 4.3). If no other agent
+        confirms the failure, the member then stays suspect for the maximum timeout (memberlist,
+        suspicion.go).
+
+        Convergence: each agent periodically reconnects to one failed member (serf.go, reconnect). Both then
+        learn that they were declared dead, and announce that they are alive. An agent that misses the
+        announcement catches up at its next full state exchange (push/pull).
         """
         n = len(options.nodes)
         probing = (2 * (n - 1) - 1) * AWARENESS_MAX * PROBE_INTERVAL

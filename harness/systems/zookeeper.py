@@ -139,7 +139,7 @@ class ZooKeeper(System):
         return found[1] if found else ""
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every server leads, follows or observes."""
+        """Return whether every server is up and has a role in the ensemble: leader, follower or observer."""
         statuses = await asyncio.gather(*(_fetch_status(cluster, node) for node in options.nodes))
         return all(re.search(r"Mode: (?!read-only)", status) for status in statuses)
 
@@ -156,8 +156,11 @@ class ZooKeeper(System):
         return max(epochs, key=epochs.__getitem__, default=None)
 
     def recovery_bound(self, options: Options) -> float:
-        """Return the seconds that recovery may take: enough to detect a dead leader, for two elections to
-        time out, and for slow JVM starts."""
+        """Return how many seconds the ensemble may take to recover from faults.
+
+        This is the time to detect a dead leader, plus two election timeouts, plus a margin for slow JVM
+        starts.
+        """
         entries = {**CONFIGURATION, **(options.extra or {})}
         tick, init, sync = (
             int(entries[name] if entries[name].isdecimal() else CONFIGURATION[name]) for name in _TIMING

@@ -30,7 +30,7 @@ ANSWER_SECONDS = 3.0
 
 
 class _Session:
-    """A session with one server. The constructor raises Refused if the server grants none."""
+    """A client session with one ZooKeeper server. The constructor raises Refused if it cannot open one."""
 
     def __init__(self, address: str) -> None:
         logger = logging.getLogger("kazoo")
@@ -49,8 +49,11 @@ class _Session:
         return self._await_response(getattr(self._client, f"{method}_async")(*arguments, **options))
 
     def _await_response(self, pending: Any) -> Any:
-        """Wait for the response and return it. An error becomes Indeterminate unless it proves that nothing
-        changed."""
+        """Wait for the response to the asynchronous kazoo request `pending`, and return it.
+
+        NoNodeError, NodeExistsError and BadVersionError propagate, because they prove that the request had no
+        effect. Other kazoo errors become Indeterminate.
+        """
         try:
             return pending.get(timeout=ANSWER_SECONDS)
         except (NoNodeError, NodeExistsError, BadVersionError):
@@ -60,7 +63,10 @@ class _Session:
 
 
 class ZooKeeperKV(_Session):
-    """A workload's client. It stores values as JSON, and syncs before each read if `sync` is true."""
+    """A workload's key-value client for ZooKeeper. It stores values as JSON.
+
+    With `sync=True`, `read` first sends a `sync` request, which makes the server catch up with the leader.
+    """
 
     def __init__(self, address: str, sync: bool) -> None:
         super().__init__(address)
@@ -104,7 +110,11 @@ class ZooKeeperKV(_Session):
     # --- Transactions. A key's version is that of its znode plus 1, because 0 means a missing key.
 
     def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        """Read the keys from this server, and have the leader confirm that all of them are current."""
+        """Return a consistent snapshot of the keys, with their values and versions.
+
+        The keys are read one by one. A transaction then checks that none has changed. Raises Refused if one
+        has.
+        """
         from splitbrain.harness.history import Versioned
 
         found = {key: Versioned(*self._read_versioned(key)) for key in keys}

@@ -47,7 +47,10 @@ _CLASS_LIST = "classes.lst"
 
 
 def build_java_command(options: Options) -> list[str]:
-    """Return the command that runs a Java class with the settings as system properties."""
+    """Return the command that starts the JVM, with a `-Dname=value` flag for each of the run's settings.
+
+    The caller appends the name of the class to run.
+    """
     properties = [f"-D{_to_property_name(name)}={value}" for name, value in (options.extra or {}).items()]
     return [*_get_java_command(options), *properties]
 
@@ -124,7 +127,11 @@ def _list_jars(java: tuple[str, ...]) -> Sequence[Path]:
 
 @cache
 def _read_setting_names(java: tuple[str, ...]) -> frozenset[str]:
-    """Return the string constants in ZooKeeper's classes that can be property names or keys of zoo.cfg."""
+    """Return the names of the settings that the installed ZooKeeper may know.
+
+    They are found by searching its jars for strings that look like Java property names or keys of zoo.cfg.
+    `java` is the command that starts ZooKeeper's JVM.
+    """
     names: set[bytes] = set()
     for jar in _list_jars(java):
         if not jar.name.startswith("zookeeper"):

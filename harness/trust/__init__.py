@@ -54,10 +54,12 @@ class TrustRequired(Exception):
 
 
 def list_trust_flag_if_required(check: Callable[[], object]) -> list[str]:
-    """Return `["--trust"]` if calling `check` shows that a file needs that flag, and otherwise `[]`.
+    """Return `["--trust"]` if a command needs that flag to open a file, and otherwise `[]`.
 
-    `check` must run the trust checks on the file. They are evaluated as they would be in a newly started
-    process. Use this function only to print a command for a file that the user has just made.
+    `check` is a function that runs the trust checks on the file, and raises if they fail. The checks ignore
+    what this process has already imported, because the command will run in a new process.
+
+    Use this only to suggest a command for a file that the user has just made.
     """
     try:
         with modules.ignore_current_import_state():
@@ -87,10 +89,11 @@ def check_nemeses_are_allowed(file: Path, names: str) -> None:
 
 
 def check_run_is_allowed(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
-    """Raise TrustRequired if the run that the untrusted `file` describes may be started only with `--trust`.
+    """Check that the run described in the untrusted `file` may start without `--trust`.
 
-    The nemesis is not checked here: call `check_nemeses_are_allowed` for that. Pass None as `world` if
-    the command line chose the world, and not the file. Also raises `registry.UnknownName`.
+    `spec`, `workload` and `world` are the file's choices. Pass None as `world` if the command line chose the
+    world. The nemesis is not checked here: call `check_nemeses_are_allowed` for that. Raises TrustRequired or
+    `registry.UnknownName`.
     """
     if spec.agent:
         raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")

@@ -143,10 +143,11 @@ def _may_be_bundled_with_file(file: Path, source: Path, found: ModuleLocation) -
 
 
 def guess_archive_extraction_directories(directory: Path) -> list[Path]:
-    """Guess where an archive was unpacked, given the `directory` of one of its files.
+    """Return the directories into which an archive may have been unpacked, given the `directory` of one of
+    its files.
 
-    The result starts with `directory`. For a stored run or night, it also has the parent. If the directory is
-    named by a timestamp, as in a store, it has the grandparent too.
+    The first candidate is `directory` itself. If it holds a stored run or night, its parent is a candidate
+    too. If its name is also a timestamp, as in a store, so is its grandparent.
     """
     if not any((directory / name).exists() for name in ("test.json", "night.json")):
         return [directory]

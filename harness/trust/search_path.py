@@ -12,8 +12,10 @@ from splitbrain.harness.trust.modules import guess_archive_extraction_directorie
 
 
 def list_search_directories(file: Path) -> list[Path]:
-    """Return the directories to search for the modules that a scenario, report or run names, nearest
-    first."""
+    """Return the directories near `file` in which to look for the user's modules, nearest first.
+
+    `file` is a scenario, a report or a stored run, which may name a class as `module:Class`.
+    """
     path = file.resolve()
     directory = path if path.is_dir() else path.parent
     around = guess_archive_extraction_directories(directory)
@@ -39,10 +41,10 @@ def allow_imports_near_file(file: Path, *, is_trusted: bool) -> Iterator[None]:
 
 
 def build_pythonpath_prefix(file: Path) -> list[str]:
-    """Return an argv prefix, `["env", "PYTHONPATH=..."]`, for a command that the user can run on `file`.
+    """Return the `["env", "PYTHONPATH=..."]` to put before a suggested `splitbrain` command on `file`.
 
-    The prefix adds the directories from which this process imported user modules, and which that `splitbrain`
-    command would not search. Return `[]` if there are no such directories.
+    This process may have imported the user's modules from directories that the suggested command would not
+    search. The prefix adds those directories. If there are none, the result is `[]`.
     """
     missed = [
         str(one)

@@ -46,9 +46,11 @@ def is_harmless_setting(system: System, name: str, value: str) -> bool:
 
 
 def _flatten_json_setting(name: str, value: str) -> Iterator[tuple[str, str]]:
-    """Yield the (name, value) pairs to check: `a={"b": 1}` gives `("a.b", "1")`.
+    """Split a setting whose value is a JSON object into one (name, value) pair for each key.
 
-    The setting itself is yielded if its value is not a flat JSON object, is an empty one, or repeats a key.
+    For example, `a={"b": 1}` yields `("a.b", "1")`. If the value is not a flat, non-empty JSON object, the
+    setting is yielded unchanged. If the object repeats a key, the unchanged setting is yielded as well as its
+    pairs.
     """
     try:
         members = msgspec.json.decode(value, type=dict[str, str | int | float | bool])

@@ -25,7 +25,11 @@ class CpuSample:
     """The container's processor time, divided by the cores that its quota allows; 0 without a quota."""
 
     def compute_load_since(self, earlier: CpuSample) -> float | None:
-        """Return the share of processor time that was used since `earlier`, or None if it is unknown."""
+        """Return how busy the CPUs were between the sample `earlier` and this one, or None if that is
+        unknown.
+
+        0 means idle, and 1 means that all cores, or all of the container's CPU quota, were in use.
+        """
         ticks, seconds = self.total_ticks - earlier.total_ticks, self.seconds - earlier.seconds
         if ticks <= 0 or seconds <= 0:
             return None

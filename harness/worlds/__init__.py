@@ -557,9 +557,9 @@ class HostDependentWorld(Protocol):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def besides(self) -> frozenset[str]:
-        """Return the optional capabilities that all of the configured hosts support.
+        """Return the capabilities that this world has on the configured hosts, beyond `World.capabilities`.
 
-        They are in addition to `World.capabilities`. The hosts are probed on the first call. Raises
+        A capability counts only if every host supports it. The first call tests the hosts, and raises
         SetupError if they are unreachable.
         """
         ...

@@ -16,7 +16,11 @@ if TYPE_CHECKING:  # history imports third-party packages, which a client's host
 
 
 class Attempt:
-    """The state of one client operation: its completion event, and the callbacks to run if it fails."""
+    """One execution of a client operation.
+
+    It holds the event that ended the operation (`ok`, `fail` or `info`) once there is one, and callbacks to
+    run if the operation fails.
+    """
 
     __slots__ = ("completion", "on_fail")
 
@@ -40,10 +44,10 @@ ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 
 
 def get_unfinished_attempt() -> Attempt | None:
-    """Return the unfinished client operation that the calling code belongs to, or None.
+    """Return the client operation on whose behalf the calling code runs.
 
-    The result is also None if the operation has already completed. That can happen because a task that a
-    client started may outlive its operation.
+    Return None if there is no such operation, or if it has already completed. The latter happens when a
+    client starts a task that outlives the operation.
     """
     attempt = ATTEMPT.get()
     return attempt if attempt is not None and attempt.completion is None else None

@@ -39,7 +39,8 @@ def shorten_log(log: Path) -> None:
 def find_resume_offset(log: Path, offset: int) -> int:
     """Return the offset at which to continue reading the log, after having read up to `offset`.
 
-    This is `offset` itself, unless the log has been shortened to less than that.
+    This is normally `offset` itself. If the log has been shortened and now ends before `offset`, reading
+    continues where the middle of the log was removed.
     """
     size = log.stat().st_size if log.exists() else 0
     return offset if offset <= size else min(size, limits.LOG.value // 2)

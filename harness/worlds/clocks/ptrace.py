@@ -52,11 +52,11 @@ def trace_me() -> None:
 
 
 def seize_child(child: int, options: int) -> None:
-    """Switch a child process that called `trace_me` to being traced with PTRACE_SEIZE.
+    """Reattach to a child process with PTRACE_SEIZE, after the child has called `trace_me`.
 
-    The tracing mode that `trace_me` sets up does not allow interrupting or pausing the child. `options` are
-    the ptrace options to set. The child stays stopped before the first instruction of its program. Raises
-    ProcessLookupError if it has exited.
+    This is needed because a child that is traced through `trace_me` cannot be interrupted or paused.
+    `options` are the ptrace options to set. The child stays stopped before the first instruction of its
+    program. Raises ProcessLookupError if it has exited.
     """
     if await_stop(child) is None:
         raise ProcessLookupError(child)

@@ -22,9 +22,9 @@ _TIMESPEC = struct.Struct("qq")
 
 
 def find_overdue_threads(process: int, now_ns: int) -> list[int]:
-    """Return the threads that are still in a futex wait whose deadline is earlier than `now_ns`.
+    """Return the process's threads that are still waiting on a futex although their timeout has passed.
 
-    Raises ProcessLookupError if the process has exited.
+    `now_ns` is the time to compare their deadlines with. Raises ProcessLookupError if the process has exited.
     """
     return [thread for thread in ptrace.list_threads(process) if _is_wait_overdue(thread, now_ns)]
 

@@ -73,7 +73,7 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) ->
 
 @check("clients", "cut", name="a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never")
 async def a_partition_affects_only_clients_placed_on_a_node(probes: Probes) -> None:
-    """Check that a partition of a node affects a client that was created `at` it, and no other client."""
+    """Check that a partition cuts off a client created with `at=node`, but not one created without `at`."""
     await probes.start()
     there = probes.cluster.address("n2")
     behind = await probes.cluster.client(AsyncClient, there, at="n1")
@@ -93,7 +93,7 @@ async def a_partition_affects_only_clients_placed_on_a_node(probes: Probes) -> N
 
 @check("clients", "kill", name="a_client_behind_a_node_outlives_its_processes")
 async def a_client_placed_on_a_node_survives_a_kill(probes: Probes) -> None:
-    """Check that a client that was created `at` a node still works after that node's process is killed."""
+    """Check that a client created with `at=node` still works after that node's process is killed."""
     await probes.start()
     client = await probes.cluster.client(AsyncClient, probes.cluster.address("n2"), at="n1")
     await probes.cluster.kill("n1")

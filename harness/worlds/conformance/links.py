@@ -169,9 +169,9 @@ async def _measure_round_trip_ms(probes: Probes, name: str) -> float:
 async def tcp_delivers_everything_over_a_lossy_link(probes: Probes) -> None:
     """Check that every message gets through a TCP connection over a lossy link.
 
-    TCP doubles its retransmission timeout after each loss. Six losses in a row, which occur in one run of
-    seventy, would exceed this suite's timeouts. The check therefore heals the link temporarily whenever a
-    message is overdue, and fails if more than a quarter of the messages are.
+    TCP doubles its retransmission timeout after each loss, so six losses in a row would exceed this suite's
+    timeouts. That happens in one run of seventy. The check therefore heals the link temporarily whenever a
+    message is overdue. It fails if more than a quarter of the messages need this help.
     """
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")

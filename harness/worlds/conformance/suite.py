@@ -197,9 +197,9 @@ PROBE_ARGUMENTS = ("-S", "-c", PROBE)
 class Check:
     """A conformance test, which verifies that a world's clusters keep one guarantee of `Cluster`.
 
-    `await check(world, directory)` opens a cluster, runs the test, and closes the cluster. The test starts a
-    small test program, the probe, on the nodes. If their Python cannot run the default one (`PROBE`), pass
-    another command as the argument `probe`.
+    Calling it, as in `await check(world, directory)`, opens a cluster, runs the test, and closes the cluster.
+    The nodes run a small Python program, the probe. If they cannot run the default command (`PROBE`), pass
+    another one as the argument `probe`.
     """
 
     name: str
@@ -279,9 +279,11 @@ class Probes:
                     await asyncio.sleep(0.01)
 
     async def dials(self, node: str, name: str, other: str) -> bool:
-        """Make the probe on `node` open a TCP connection to the node `other`, and return whether that worked.
+        """Make the test program on `node` open a TCP connection to the node `other`. Return whether that
+        worked.
 
-        Later requests refer to the connection by `name`. Failed attempts are retried for `PATIENCE_SECONDS`.
+        Later requests refer to the connection by `name`. Failed attempts are retried until the suite's
+        timeout.
         """
         address = self.cluster.address(other)
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
@@ -325,8 +327,8 @@ class Probes:
     async def links_that_pass(self, at_least: Collection[Link]) -> set[Link]:
         """Send datagrams over every link, and return the links on which they arrive.
 
-        `at_least` has the links that are expected to work. This waits up to `PATIENCE_SECONDS` for their
-        datagrams, and then `SILENCE_SECONDS` longer in case others arrive too.
+        `at_least` lists the links that are expected to work. The method waits for their datagrams until the
+        suite's timeout. It then waits a little longer, in case datagrams arrive on other links too.
         """
         self._rounds += 1
         tag = f"round {self._rounds} from "

@@ -145,7 +145,8 @@ class FileSystem:
         self._invalidate_node_ids()
 
     def sync(self, node: int, until: float) -> None:
-        """Make the file's writes up to the time `until` durable, as fsync does.
+        """Make a file's writes up to the time `until` durable, as fsync does. `node` is the file's FUSE node
+        id.
 
         Directory operations on the file, such as its creation or renaming, become durable too.
         """
@@ -154,7 +155,10 @@ class FileSystem:
         self._names.sync(file.last)
 
     def mark_unsynced_as_lost(self, node: int) -> None:
-        """Mark the file's unsynced writes as lost, after a failed fsync."""
+        """Record that an fsync of a file failed, so that a power cut will undo the file's unsynced writes.
+
+        `node` is the file's FUSE node id.
+        """
         self._get_file(node).content.mark_unsynced_as_lost()
 
     def _get_file(self, node: int) -> _File:
@@ -199,7 +203,7 @@ class FileSystem:
     def _record_creation(
         self, request: Request, directory: _File, name: str, path: str
     ) -> tuple[_File, bytes]:
-        """Give a new file or directory to the requesting user, and record how to undo its creation.
+        """Record how to undo the creation of a new file or directory, and make the requesting user its owner.
 
         Returns the file, and the encoded response to the FUSE request.
         """

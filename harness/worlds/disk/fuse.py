@@ -196,13 +196,18 @@ def is_open_for_writing(request: Request) -> bool:
 
 
 def encode_attributes(status: os.stat_result, hidden: int) -> bytes:
-    """Encode the response to GETATTR or SETATTR. `hidden` is the number of links to omit from the link
-    count."""
+    """Encode a file's `status` as the response to a GETATTR or SETATTR request.
+
+    `hidden` is subtracted from the link count. It counts the hard links that exist only to undo removals.
+    """
     return _VALIDITY.pack(_VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden)
 
 
 def encode_entry(node: int, status: os.stat_result, hidden: int) -> bytes:
-    """Encode the response to LOOKUP, or to a request that creates a directory entry."""
+    """Encode the response to LOOKUP, or to a request that creates a directory entry.
+
+    `node` is the file's FUSE node id. `hidden` is subtracted from the link count, as in `encode_attributes`.
+    """
     return _ENTRY.pack(node, 0, _VALID_SECONDS, _VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden)
 
 

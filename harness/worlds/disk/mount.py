@@ -204,13 +204,14 @@ class Disk:
         self._trap = trap
 
     def _trigger_crash_point(self, trap: _CrashPoint) -> None:
-        """Trigger the crash point, unless it has already triggered or was cleared."""
+        """Cut the power for the crash point `trap`. Do nothing if it has already fired or was cleared."""
         if self._trap is trap:
             self._trap = None
             trap.cut()
 
     def _make_fault_injecting_handler(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
-        """Return the handler for an opcode, wrapped so that it applies the disk's current fault."""
+        """Return a handler for FUSE requests with the opcode `kind` that simulates the disk's current
+        fault."""
         handler = self._filesystem.handlers[kind]
         special = {
             fuse.OPEN: self._handle_open,

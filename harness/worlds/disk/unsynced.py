@@ -89,8 +89,8 @@ class UnsyncedWrites:
     def _commit_oldest_change(self) -> None:
         """Make the oldest unsynced change durable.
 
-        Earlier writes to the same bytes may have been marked as lost by a failed fsync. They are unmarked, so
-        that a power cut does not undo this change along with them.
+        A failed fsync may have marked earlier writes to the same bytes as lost. Their undo records are
+        dropped, because undoing those writes in a power cut would also overwrite this change.
         """
         change = self._changes.popleft()
         end = change.offset + max(change.length, len(change.before))
@@ -132,7 +132,8 @@ class UnsyncedWrites:
 def _apply_torn_write(file: int, change: _WriteUndoRecord, written: bytes, random: Random) -> None:
     """Simulate a torn write, by writing only a random part of the bytes `written` to the file.
 
-    An append keeps a prefix of its bytes. An overwrite keeps a random subset of its sectors.
+    `change` gives the write's offset and the file's previous size. An append keeps a prefix of its bytes. An
+    overwrite keeps a random subset of its sectors.
     """
     if change.offset + len(written) > change.size:
         _write_all_at(file, written[: random.randrange(len(written) + 1)], change.offset)

@@ -26,8 +26,11 @@ class BuildKitUnavailable(Exception):
 
 
 def build(engine: Engine, name: str, dockerfile: Path, report: Callable[[str], None]) -> None:
-    """Build the image in the Dockerfile's directory. Raises BuildKitUnavailable, or SetupError if the build
-    fails."""
+    """Build the image `name` from `dockerfile` with BuildKit, and pass each line of output to `report`.
+
+    The Dockerfile's directory is the build context. Raises BuildKitUnavailable if BuildKit cannot be used,
+    and SetupError if the build fails.
+    """
     if (docker := shutil.which("docker")) is None:
         raise BuildKitUnavailable("there is no docker command")
     environment = {**os.environ, "DOCKER_BUILDKIT": "1"}

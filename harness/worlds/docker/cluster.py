@@ -158,8 +158,8 @@ class Docker:
     def _probe_fault_support(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
         """Test which faults the Docker engine's machine supports, and return the test's decoded JSON output.
 
-        The test runs in a temporary container, with the privileges in `rights`. `what` is the argument of the
-        `hub` module that selects the test: "probe" or "disks".
+        `what` selects the test: "disks" for disk faults, or "probe" for the others. The test runs in a
+        temporary container, and `rights` has the Docker host options that give this container its privileges.
         """
         own = images.build_default_image(engine, self.tell)
         command, host = own.build_module_command("hub", what), {"network_mode": "none", **rights}
@@ -300,7 +300,10 @@ class DockerCluster(ContainerCluster):
                 return
 
     def _start_nodes(self) -> list[Future[tuple[HarnessTunnelEnd, Any]]]:
-        """Start all nodes' containers in parallel, and return their completed futures."""
+        """Start all nodes' containers in parallel, and wait until each has started or failed.
+
+        Returns one future for each node, with the result or exception of `_start_node`.
+        """
         with ThreadPoolExecutor(len(self.nodes)) as pool:
             return [pool.submit(self._start_node, node) for node in self.nodes]
 

@@ -364,7 +364,10 @@ class AttachedStreams:
 
 
 def format_resource_name(run: str, role: str) -> str:
-    """Return the name of one of a run's containers, or of its network."""
+    """Return the Docker name of one of a run's containers, or of its network: "splitbrain-RUN-ROLE".
+
+    `role` says which one is meant, for example "n1" or "hub".
+    """
     return f"splitbrain-{run}-{role}"
 
 

@@ -27,9 +27,9 @@ def decode_start_time(noted: bytes) -> str:
 
 
 class FaultRecordFile:
-    """A file which records that a container was killed or paused, so that this can be undone later.
+    """A file that marks a container as killed or paused by a fault, so that the fault can be undone later.
 
-    It holds the container's start time. The constructor blocks until it has an exclusive lock on the file.
+    The file holds the container's start time. The constructor blocks until it has an exclusive lock on it.
     """
 
     def __init__(self, container: str) -> None:
@@ -55,9 +55,9 @@ class FaultRecordFile:
 def undo_container_fault(engine: Any, container: str, started: str) -> bool:
     """Unpause or start a container that a fault has paused or killed. Return whether anything was done.
 
-    `started` is the container's start time before the fault. If that has changed, the container was restarted
-    since, and is left alone. `engine` is the SDK's client or a `local.LocalEngine`, whose exceptions
-    propagate.
+    `started` is the container's start time before the fault. A container with a different start time has been
+    restarted since, and is left alone. `engine` is the Docker SDK's client or a `local.LocalEngine`. Its
+    exceptions propagate.
     """
     state = engine.inspect_container(container)["State"]
     if state["StartedAt"] != started:

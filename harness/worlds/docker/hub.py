@@ -130,9 +130,9 @@ def _receive_request(control: socket.socket) -> bytes:
 
 
 def _find_bridge_ports(pid: int) -> list[Port]:
-    """Return the ports through which the process `pid` is attached to this machine's network bridges.
+    """Return the bridge ports that connect the process `pid` to this machine's network bridges.
 
-    Each is the near end of a veth pair whose other end is in the process's network namespace.
+    Each port is one end of a veth pair. The other end is in the process's network namespace.
     """
     ends = Path(f"/proc/{pid}/root/sys/class/net").glob("*/iflink")
     here = {int(path.read_text()): path.with_name("address").read_text().strip() for path in ends}
@@ -184,8 +184,8 @@ def _undo_container_fault(engine: LocalEngine, container: str) -> bool:
 def remove_leftover_rules() -> None:
     """Remove the firewall rules and netem queues that dead runs have left on this host.
 
-    First prints a JSON list of all runs that have rules. Then reads from stdin a JSON list of the runs to
-    clean up.
+    The harness decides which runs are dead. This function prints a JSON list of the runs whose rules it
+    finds, and the harness replies on stdin with a JSON list of those to clean up.
     """
     nft = Nftables()
     runs = re.findall(rf"^table bridge {_TABLE}(\w+)$", nft.run("list tables"), re.MULTILINE)

@@ -74,7 +74,10 @@ class LocalEngine:
         return wait_for_exit
 
     def _find_last_exit_status(self, container: str, since: float) -> int:
-        """Return the status of the container's last exit after `since`, according to the engine's events."""
+        """Look up the container's most recent exit status in the Docker engine's event log.
+
+        Only exits after the Unix time `since` count. Returns 0 if there was none.
+        """
         filters = json.dumps({"container": [container], "event": ["die"]})
         query = urlencode({"since": f"{since:.9f}", "until": f"{time.time():.9f}", "filters": filters})
         with (
@@ -112,8 +115,10 @@ class LocalEngine:
         return exec_id
 
     def exec_start(self, exec_id: str) -> Iterator[tuple[int, bytes]]:
-        """Start a command that `exec_create` prepared, and return an iterator of (file descriptor,
-        output)."""
+        """Start the command whose id `exec_create` returned, and return an iterator over its output.
+
+        Each item is (1, data) for stdout, or (2, data) for stderr.
+        """
         return _read_frames(
             self._send_request_and_open_response(
                 "POST", f"/exec/{exec_id}/start", {"Detach": False, "Tty": False}, None

@@ -155,10 +155,11 @@ class ContainerCluster(DiskFaultCluster):
         )
 
     def _reset_connections_from_sidecar(self, node: str, order: str) -> Sequence[Connection]:
-        """Reset the node's TCP connections from a temporary container in its network, and return them.
+        """Reset some of the node's TCP connections, and return those connections.
 
-        `order` is the argument of the program `links.reset`, which selects the connections. The node's own
-        container cannot reset them, because it lacks the NET_ADMIN capability.
+        A temporary container that shares the node's network does this, because the node's own container lacks
+        the NET_ADMIN capability. It runs the program `links.reset` with the argument `order`, which selects
+        the connections.
         """
         command = self._own.build_module_command("reset", order, package="splitbrain.harness.worlds.links")
         host = {"network_mode": f"container:{self.get_container_name(node)}", "cap_add": ["NET_ADMIN"]}

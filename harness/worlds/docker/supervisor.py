@@ -164,7 +164,11 @@ class _ContainerSupervisor:
         self._report_exit(number, status, self._asked)
 
     def _await_exit_status(self, end: Callable[[], int]) -> int:
-        """Wait for the container's exit status, retrying if the engine restarts meanwhile."""
+        """Wait for the container to exit, and return its exit status.
+
+        `end` is the function that does the waiting, from `LocalEngine.watch_for_exit`. If the Docker engine
+        restarts meanwhile, the wait is started again.
+        """
         while True:
             try:
                 return end()

@@ -148,7 +148,8 @@ class Bridge:
     def _install_queues(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
         """Install a netem queue for each link in `shapes`.
 
-        Returns the queues' class ids by (input port, output port, protocol), or None if netem cannot be used.
+        Returns a mapping from (input port, output port, protocol) to the `tc` class id of the queue for those
+        packets. Returns None if netem cannot be used.
         """
         if not shapes:
             if self._queues:

@@ -82,11 +82,12 @@ class NetemQueues:
         """The queues of each interface, as (shape, link). The link is "" for a shared queue."""
 
     def add(self, interface: str, fields: Mapping[str, Any], link: str) -> str:
-        """Add a queue on `interface` to the set, and return its `tc` class id.
+        """Add a queue for one link on `interface`, and return its `tc` class id. `install` puts it into
+        effect.
 
-        The queue takes effect with `install`. `fields` are the fields of the `worlds.Shape` that the queue
-        applies. `link` identifies the link that will use the queue. Links with equal shapes share a queue,
-        unless the shape has a rate limit or jitter.
+        `fields` describes the queue's loss, delay and so on, as keyword arguments of `worlds.Shape`. Links
+        with equal shapes share a queue. With a rate limit or jitter, each distinct `link` gets its own queue
+        instead.
         """
         shape = Shape(**fields)
         wanted = shape, link if shape.rate_kbit or shape.jitter_ms else ""
@@ -171,7 +172,10 @@ def _format_netem_arguments(shape: Shape) -> str:
 
 
 def _format_delay_table_name(late: float) -> str:
-    """Return the file name of the netem distribution table that delays the fraction `late` of all packets."""
+    """Return the file name of a netem delay distribution table.
+
+    `late` is the fraction of packets that the table delays.
+    """
     return f"late{round(late * _TABLE_ENTRIES)}"
 
 

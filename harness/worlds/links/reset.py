@@ -83,7 +83,10 @@ def why_unavailable() -> str | None:
 
 
 def _list_connections(kernel: socket.socket, family: int) -> Iterator[bytes]:
-    """Yield the socket id of each established or half-closed connection."""
+    """Yield the socket id of each established or half-closed TCP connection of the address family `family`.
+
+    `kernel` is the netlink socket over which the kernel is queried.
+    """
     _send_request(kernel, _BY_FAMILY, _DUMP, family, bytes(48))
     while True:
         response = kernel.recv(_ANSWER_BYTES)

@@ -80,7 +80,8 @@ class Switch:
         ours.close()
 
     def configure(self, carried: Configuration) -> None:
-        """Tell the switch which links to forward, and with which impairments, in place of the previous ones.
+        """Replace the switch's configuration. `carried` lists the links to forward, with their loss and
+        delay.
 
         Raises OSError on failure, after which the switch's configuration is unknown.
         """
@@ -137,7 +138,7 @@ class _PacketForwarder:
         self._numbers = itertools.count()
 
     def replace_configuration(self, carried: Configuration) -> None:
-        """Replace the set of links to forward, and their impairments, with those in `carried`.
+        """Forward packets on the links in `carried` from now on, with the loss and delay that it specifies.
 
         Opens the packet sockets that the new links need, and closes those that are no longer used.
         """
@@ -263,7 +264,10 @@ def _open_packet_socket(port: str, protocol: int) -> socket.socket:
 
 
 def _open_capture_socket(port: str, addresses: Iterable[bytes]) -> socket.socket:
-    """Open a socket that captures the packets that enter bridge port `port` for the MAC `addresses`."""
+    """Open a socket that captures incoming packets on the bridge port `port`.
+
+    A filter selects the packets whose destination is one of the MAC `addresses`.
+    """
     sock = _open_packet_socket(port, 0)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
@@ -273,10 +277,10 @@ def _open_capture_socket(port: str, addresses: Iterable[bytes]) -> socket.socket
 
 
 def _attach_mac_address_filter(sock: socket.socket, addresses: Iterable[bytes]) -> None:
-    """Attach a BPF filter (socket(7)) that passes only non-ARP packets for the given MAC addresses.
+    """Make the socket receive only non-ARP packets that are sent to one of the MAC `addresses`.
 
-    The filter compares only the last four bytes of an address, so it may pass a few other packets too. That
-    is harmless, because the bridge delivers those packets itself.
+    The BPF filter (socket(7)) compares only the last four bytes of an address, so the socket may get a few
+    other packets too. They are ignored, and the bridge delivers them as usual.
     """
     load_half, load_word, equals, give = 0x28, 0x20, 0x15, 0x06
     program = [(load_half, 0, 0, 12), (equals, 0, 1, _ETH_P_ARP), (give, 0, 0, 0), (load_word, 0, 0, 2)]

@@ -58,7 +58,7 @@ PREFIX_LENGTH = 24
 
 
 class NodeSpec(TypedDict):
-    """The settings with which the harness asks this process to create one node."""
+    """The description of one node to create, which the harness sends to the hub."""
 
     name: str
     directory: str
@@ -90,10 +90,11 @@ def main() -> None:
 
 
 def _report_supported_features() -> NoReturn:
-    """Test this machine by creating a two-node world and cutting a link, then exit.
+    """Print which features of the `netns` world work on this machine, and exit.
 
-    On failure, prints the reason. On success, prints a JSON list: the shaping mechanism, and why clock
-    faults, disk faults and resets are unavailable (null if they work).
+    The test creates two nodes and cuts a link. If that fails, the output is the reason. Otherwise it is a
+    JSON list of four items. The first names the mechanism that delays and drops packets. The others are for
+    clock faults, disk faults and connection resets: null if the fault works, or else the reason why not.
     """
     pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in range(2)]
     nodes: list[NodeSpec] = [
@@ -204,7 +205,10 @@ def _make_identity_id_maps() -> IdMaps:
 
 
 def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
-    """Set the process's uid and gid maps. Try each of `choices` in order, until the kernel accepts one."""
+    """Set the uid and gid maps of a process. `process` is its directory in /proc.
+
+    The alternatives in `choices` are tried in order, until the kernel accepts one.
+    """
     for maps in choices:
         try:
             if maps.setgroups is not None:

@@ -139,10 +139,11 @@ class _ClientRegistry:
     async def _release_semaphore_after_constructor(
         self, thread: _WorkerThread, made: asyncio.Future[Any]
     ) -> None:
-        """Let another client be constructed, as soon as this client's constructor has finished or gone idle.
+        """Wait until a client's constructor has finished or stopped using the CPU, then let another one
+        start.
 
-        A semaphore limits how many constructors use the CPU at a time, and this releases one of its slots.
-        `thread` runs the constructor, and `made` is the future of its result.
+        A semaphore limits how many constructors use the CPU at a time, and this method releases it. `thread`
+        runs the constructor, and `made` is the future of its result.
         """
         before = -1.0
         try:

@@ -86,13 +86,13 @@ class FaultHandler(Protocol):
     def has_no_power(self) -> bool:
         """Whether a crash point has cut the node's power.
 
-        While this is true, process exits are expected, and are not reported as crashes. The init then
-        finishes the power cut: it sends this handler the request "lose", which discards unsynced data.
+        While this is true, the init process does not report exits as crashes. It finishes the power cut by
+        sending this handler the request "lose", which means to discard unsynced data.
         """
         ...
 
     def handle_request(self, request: dict[str, Any]) -> object:
-        """Handle a fault request and return its result. Raises Refused or OSError."""
+        """Execute a request to inject or heal a fault, and return its result. Raises Refused or OSError."""
         ...
 
     def heal(self) -> None:
@@ -384,9 +384,10 @@ def _do_nothing() -> None:
 
 
 def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
-    """Start a program as `user`, in a new user namespace that maps `user` to the init's own uid.
+    """Start a program as `user` without needing privileges, and return its pid.
 
-    The program is not root, but owns the same files as the init. This needs no privileges.
+    The program runs in a new user namespace, in which the init process's uid appears as `user`. It is
+    therefore not root, but owns the same files as the init. `fds` are its stdout and stderr.
     """
     import pwd
 

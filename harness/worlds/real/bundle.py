@@ -175,7 +175,10 @@ def _find_libnftables() -> str:
 
 
 def list_library_directories() -> list[str]:
-    """Return the top-level directories from which this process and its libraries may load files."""
+    """Return the directories that hold this process's Python modules and shared libraries, such as /usr.
+
+    A directory is left out if it lies inside another one of them.
+    """
     directories = {"/usr", "/lib", "/lib64", "/opt", sys.prefix, sys.base_prefix, str(ROOT), os.getcwd()}
     directories.update(os.path.abspath(path) for path in sys.path)
     there = {

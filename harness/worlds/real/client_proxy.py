@@ -155,9 +155,10 @@ class ClientHost:
 
 
 class _ClientProxy:
-    """The base class of client proxies.
+    """The base class of proxies, which forward method calls to a client in another process.
 
-    Each proxy gets a subclass with the client's methods, so that `isinstance` checks against protocols work.
+    For each client, a subclass with that client's methods is generated, so that `isinstance` checks against
+    protocols work.
     """
 
     def __init__(self, host: ClientHost, client: int) -> None:

@@ -209,7 +209,10 @@ class RealCluster(ABC):
         return {self.address(node)}
 
     def _list_ports_exempt_from_reset(self) -> Sequence[int]:
-        """Return the ports whose connections must not be reset, because they do not belong to the system."""
+        """Return the TCP ports, such as SSH's, whose connections `reset` must leave alone.
+
+        Those connections do not belong to the system under test.
+        """
         return ()
 
     @abstractmethod

@@ -307,9 +307,9 @@ class NodeHandle:
         return ended
 
     def _kill_after_spawn_timeout(self, process: int) -> None:
-        """Kill a process whose spawn request timed out.
+        """Kill a process after the request to start it has timed out.
 
-        The node handles requests in order, so the kill also works if the process has yet to start.
+        This works even if the process has not started yet, because the node handles requests in order.
         """
         killing = asyncio.create_task(self._channel.request({"op": "kill", "id": process}))
         self._killings.add(killing)

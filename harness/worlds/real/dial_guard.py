@@ -17,7 +17,10 @@ from splitbrain.harness.worlds import SetupError
 
 
 class ClusterNetworkSocket(socket.socket):
-    """A socket that is exempt from `forbid_connections`, because it belongs to the cluster's network."""
+    """A socket that may connect to nodes in spite of `forbid_connections`.
+
+    The worlds use it for their own connections into the cluster's network.
+    """
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")
@@ -27,7 +30,10 @@ _guarded: Counter[str] = Counter()
 
 
 def forbid_connections(prefix: str) -> None:
-    """Forbid this process's Python sockets to connect or send to addresses that start with `prefix`."""
+    """Block this process's Python sockets from reaching any IP address that starts with `prefix`.
+
+    This applies to both connecting and sending.
+    """
     _install_audit_hook()
     _guarded[prefix] += 1
 

@@ -92,7 +92,10 @@ def _list_dependencies(distribution: Distribution) -> Iterator[Distribution]:
 
 
 def list_installed_files(distribution: Distribution) -> Iterator[File]:
-    """Yield the distribution's files, without its scripts."""
+    """Yield an (absolute path, relative path) pair for each file of an installed Python distribution.
+
+    Files outside its site-packages directory, such as command-line scripts, are skipped.
+    """
     for file in distribution.files or ():
         path = str(distribution.locate_file(file))
         if ".." not in file.parts and os.path.isfile(path):
