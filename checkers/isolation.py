@@ -35,9 +35,10 @@ IN_PROCESS_MAX = 5_000
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """A wrapper of the transaction checker `judge` that also reports which stronger isolation levels held.
+    """A checker of transactions that also reports which isolation levels held beyond the required ones.
 
-    Only the levels that `judge` is configured with can make the verdict `invalid`.
+    It wraps the transaction checker `judge`, whose `consistency_models` are the required levels. Only a
+    violation of a required level makes the verdict `invalid`.
     """
 
     judge: Transactions | InProcessTransactions

@@ -201,10 +201,10 @@ def _check_key_deletion(lease: _Lease, reads: Sequence[_ReadOfLeasedKeys]) -> It
 
 
 def _find_last_timely_renewal(lease: _Lease) -> Call:
-    """Return the last renewal in the lease's unbroken chain of renewals, or the grant if there is none.
+    """Return the last renewal that certainly arrived before the lease expired, or the grant if there is none.
 
-    The chain breaks at the first renewal that was not acknowledged within one TTL of the start of the
-    previous renewal, because the lease may have expired in between.
+    A renewal is timely if it was acknowledged within one TTL after the previous renewal began. After a late
+    renewal the lease may have expired, so no later renewal counts.
     """
     last = lease.grant
     for call in sorted((one for one in lease.renewals if one.ended), key=lambda one: one.last_index):

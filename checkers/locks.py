@@ -267,9 +267,9 @@ class _LockHistory:
     def check_for_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
         """Return evidence of an acquire that was refused although the lock should have been free.
 
-        The lock should be free once `free_seconds` have passed since both the last acquire that may have
-        taken it and `since_ns`, the time at which the system recovered. Nothing is checked if `since_ns` is
-        None.
+        `since_ns` is the time at which the system recovered. The lock should be free `free_seconds` after
+        that time, or after the last acquire that may have succeeded, whichever is later. Nothing is checked
+        if `since_ns` is None.
         """
         if since_ns is None:
             return []

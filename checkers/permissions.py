@@ -203,11 +203,11 @@ class _PermissionHistory:
 def _find_acceptable_access_decisions(
     register: _Register, initial: str, access: _AccessAttempt
 ) -> _AcceptableAccessDecisions:
-    """Return whether the access may be allowed or denied, going by one role assignment or permission.
+    """Work out which decisions on `access` would be correct: allowing it, denying it, or either.
 
-    `register` lists the changes to that assignment or permission, in the order of invocation. `initial` has
-    the access modes that were allowed before the first change. If a change is concurrent with the access,
-    both decisions may be correct.
+    Only one setting is considered: one role assignment, or one permission. `register` lists the changes to
+    that setting, in the order of invocation. `initial` has the access modes that it allowed before the first
+    change. If a change is concurrent with the access, both decisions may be correct.
     """
     begun = [change for change in register if change.call.begun.index < access.call.last_index]
     done = [one.call for one in begun if one.call.ended and one.call.last_index < access.call.begun.index]

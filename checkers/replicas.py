@@ -92,7 +92,11 @@ class Replicas:
 
 
 def _describe_difference(key: str, nodes: Sequence[str], copies: Mapping[str, Any]) -> str:
-    """Describe a key's values: "Key r3 is 17 (version 120) on n1 n2, and 12 (version 99) on n3." """
+    """Return a sentence that says which nodes have which value of `key`.
+
+    `copies` maps each node to its (value, version). For example: "Key r3 is 17 (version 120) on n1 n2, and 12
+    (version 99) on n3."
+    """
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for node in nodes:
         if node not in copies:  # the node is in another datacenter

@@ -53,9 +53,10 @@ _NEXT_VALUE_KEY = "value'"  # Elle's key for the value that the second transacti
 
 @dataclass(frozen=True, slots=True)
 class Transactions:
-    """Checks that transactions satisfy `get_consistency_models`. It runs Elle's analysis in a subprocess.
+    """Checks that transactions satisfy `consistency_models`, by running Elle's analysis in a subprocess.
 
-    `command` replaces elle-py. It is a list of arguments or a command line, such as `java -jar elle-cli.jar`.
+    By default the subprocess runs elle-py. To run another program, set `command` to a list of arguments or to
+    a command line, such as `java -jar elle-cli.jar`.
     """
 
     workload: Workload = "list-append"

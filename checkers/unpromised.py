@@ -171,10 +171,10 @@ class FaultExemptionWrapper:
         return None
 
     def _list_nodes_crashed_together(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
-        """Yield each set of nodes that the fault may have crashed at the same time.
+        """Yield each set of nodes that `fault` may have crashed at the same time.
 
-        A kill yields one set, and a rolling restart one set per node. Crashes count only if they match the
-        nodes and the type of crash in `exemption`.
+        A kill yields one set, and a rolling restart one set per node. If `exemption` names nodes, only those
+        count. If it is about power cuts, only a fault that loses unsynced writes counts.
         """
         kind = get_fault_kind(fault.kind, fault.value)
         is_known = fault.kind in KINDS

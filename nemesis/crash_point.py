@@ -144,11 +144,11 @@ class CrashPointNemesis:
 async def _find_nodes_that_may_hold_lost_record(
     environment: Environment, plan: Mapping[str, Any]
 ) -> list[str]:
-    """Return the nodes that may hold the only remaining copy of a record, such as a vote, that the crashed
-    nodes have lost.
+    """Return the other nodes that may still have a record, such as a vote, which the crashed nodes lost.
 
-    If `plan["record"]` is "any", those are all servers except the plan's nodes and its deposed leader.
-    Otherwise the result has only the current leader, if there is one.
+    `plan` describes the crash-point fault. If `plan["record"]` is "any", the result is all servers except the
+    crashed nodes and the leader that the fault deposed. Otherwise it is only the current leader, if there is
+    one.
     """
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.home(away[0]) if away else environment.options
@@ -159,10 +159,10 @@ async def _find_nodes_that_may_hold_lost_record(
 
 
 async def _draw_crash_plan(environment: Environment, given: Any) -> dict[str, Any]:
-    """Return the plan of a crash-point fault: its target, step and record, with randomly chosen nodes and
-    restart delays.
+    """Choose at random the details of a crash-point fault, such as its nodes and restart delays.
 
-    `given` is [target, step, record]. In a replay it is a recorded plan, which is returned unchanged.
+    `given` is [target, step, record], such as ["all", "written", "vote"]. The result is a dict with these
+    three and the chosen details. In a replay, `given` is already such a dict, and nothing is chosen.
     """
     if isinstance(given, Mapping):
         return dict(given)
@@ -199,7 +199,10 @@ async def _draw_crash_plan(environment: Environment, given: Any) -> dict[str, An
 def build_crash_point_package(
     nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
 ) -> Package:
-    """Return the nemesis and schedule for crash points, for every kind of record and every step."""
+    """Return the nemesis and schedule for crash points: power cuts at one step of writing a record.
+
+    The schedule draws from every step and, if `able` has the capability "crash point", every kind of record.
+    """
     specifications = [
         [target, step, record]
         for record in RECORDS

@@ -105,12 +105,11 @@ def delay_faults_until_trigger_event(moment: str, whole: Package, parts: Sequenc
 
 
 class MergedActionAndFaultSchedule(msgspec.Struct, frozen=True):
-    """A generator that merges two schedules: operator actions such as maintenance, and faults that wait for
-    an event.
+    """A generator that merges a schedule of operator actions, such as maintenance, with a schedule of faults.
 
-    `--moment` names the event. The actions keep their planned times. The nemesis performs one operation at a
-    time, so a waiting fault must not block it. The wait is therefore split into short `await-moment`
-    operations, each of which ends before the next action is due.
+    The actions keep their planned times, but each fault waits for the event that `--moment` names. The
+    nemesis performs one operation at a time, so a long wait would delay the actions. The wait is therefore
+    split into short `await-moment` operations, each of which ends before the next action is due.
     """
 
     actions: Generator

@@ -133,11 +133,10 @@ class NetworkNemesis:
 def _make_link_flapping_callback(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
-    """Return an async function that passes the next of `shapes` to `shape` on each call, and starts over
-    after the last.
+    """Return an async function that switches the network to its next state on each call, to make links flap.
 
-    Each of `shapes` maps links to their loss, delay and other properties. A flapping fault alternates between
-    them.
+    `shapes` are the states, which repeat in a cycle. Each maps links to their loss, delay and other
+    properties. `shape` is the function that applies a state to the network.
     """
     count = 0
 
@@ -218,10 +217,11 @@ def build_network_package(nodes: int, timing: FaultTiming, random: Random, able:
 def _keep_supported_effects(
     specification: Mapping[str, Any], able: frozenset[str]
 ) -> Mapping[str, Any] | None:
-    """Return a network fault's specification without the effects that need a capability missing from `able`.
+    """Remove from a network fault's specification the effects, such as packet loss, that cannot be injected.
 
-    Return None if no effect remains. A specification with a `target` field is all or nothing: it is returned
-    unchanged if `able` covers all its effects, and otherwise the result is None.
+    `able` has the available capabilities. Return the reduced specification, or None if no effect remains. A
+    specification with a `target` field is never reduced: if any of its effects is unsupported, the result is
+    None.
     """
     if "target" in specification:
         return specification if values.find_required_capabilities(specification) <= able else None

@@ -81,11 +81,12 @@ class PartitionNemesis:
     async def _draw_leader_minority_grudge(
         self, environment: Environment, *, first: bool
     ) -> tuple[Grudge, dict[str, Any]]:
-        """Choose a partition that isolates the current leader with a minority. Return the links to cut, and
-        extra fields for the history.
+        """Choose a partition that puts the current leader on the minority side.
 
-        A `succession` fault consists of two such partitions. In the second (`first` is false), the nodes that
-        the first one isolated are on the majority's side.
+        Return the links to cut, and extra fields for the history.
+
+        A `succession` fault consists of two such partitions in a row, and `first` is false for the second.
+        The second partition puts the previous minority on the majority side.
         """
         environment = targets.pin_datacenter(
             environment if first else replace(environment, where=self._where)

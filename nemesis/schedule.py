@@ -159,14 +159,14 @@ def compute_min_seconds_per_fault(fault_seconds: float) -> float:
 
 
 def vary_timing(timing: FaultTiming, random: Random) -> FaultTiming:
-    """Return a copy of `timing` with a random `period` and with `fault_seconds` set to 0, to vary simulated
-    runs.
+    """Return a randomly varied copy of `timing`, so that simulated runs try both short and long faults.
 
-    Without that minimum length, a fault can end before an election does, which some bugs need. Other bugs
-    need long faults, which occur in the runs that draw a long `period`.
+    The copy has no minimum length for a fault (`fault_seconds` is 0). So a fault can end before an election
+    does, which some bugs need. The copy also has a random `period`. A long period gives long faults, which
+    other bugs need.
 
-    Unless `timing` sets `interval`, `duration` or `long_fault_seconds`, about one result in four also sets
-    `short_reigns`: each leader then gets a fault soon after its election.
+    About one copy in four also sets `short_reigns`, so that each leader gets a fault soon after its election.
+    This never happens if `timing` sets `interval`, `duration` or `long_fault_seconds`.
     """
     period = random.choice(PERIODS)
     short_reigns = not timing.long_fault_seconds and random.random() < SHORT_REIGNS and not timing.interval

@@ -49,8 +49,11 @@ def is_fault_sequence_selected(timing: FaultTiming) -> bool:
 
 
 def schedule_fault_sequence(kind: str, nodes: int, timing: FaultTiming, random: Random) -> list[Operation]:
-    """Return the start and stop operations of a fault sequence, such as `rolling`, up to the time limit.
-    `timing.targets` names the sequence."""
+    """Return the schedule for a sequence of faults, such as `rolling`, which hits each node in turn.
+
+    `timing.targets` names the sequence, and `kind` names the fault, such as "kill". The result has start and
+    stop operations up to the time limit.
+    """
     steps = _FaultSequencePlanner(kind, nodes, timing, random)
     draw = {
         ROLLING: steps.draw_rolling_faults,

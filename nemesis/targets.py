@@ -89,10 +89,10 @@ def choose_one_node(environment: Environment) -> str:
 
 
 def find_server_at_position(environment: Environment, target: str) -> str:
-    """Return the server that a positional target names. For example, `node-2` is the datacenter's second
-    server.
+    """Return the server for a target of the form `node-N`. For example, `node-2` is the second server.
 
-    If `--moment` has chosen a node (`environment.one`), return that node instead.
+    Servers are counted within the fault's datacenter. If `--moment` has already chosen a node
+    (`environment.one`), return that node instead.
     """
     possible = list_target_servers(environment)
     return environment.one or possible[(int(target.removeprefix(POSITION)) - 1) % len(possible)]
@@ -168,10 +168,11 @@ def filter_possible_targets(nodes: int, *possible: str) -> list[str]:
 
 
 def get_target_name(target: Any) -> Any:
-    """Return the name under which the history records a fault's target, such as "leader".
+    """Return the name of a fault's target, such as "leader", for the history.
 
-    Normally `target` is already that name. In a replay it is the fault's recorded value, and the name is its
-    `target` field, or "given" if it has none.
+    Normally `target` is that name, and is returned unchanged. In a replay, `target` is the dict that the
+    original run recorded. The result is then `target["target"]`, or the string "given" if that key is
+    missing.
     """
     return target.get("target", "given") if isinstance(target, Mapping) else target
 

@@ -51,7 +51,8 @@ def get_consistency_models(promise: Promise | None) -> tuple[str, ...]:
 
 
 def create_transaction_generator(write: Write) -> TransactionGenerator:
-    """Return a new generator of random transactions."""
+    """Return a new generator of random transactions, whose writes are of the kind `write`: "append" or
+    "w"."""
     return TransactionGenerator(
         write, tuple(_ActiveKey(f"t{number}") for number in range(KEYS_AT_A_TIME)), KEYS_AT_A_TIME
     )

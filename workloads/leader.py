@@ -40,8 +40,7 @@ class Leader(Workload):
         return LockContentionGenerator("leader", Operation("observe", key="leader"))
 
     def final_generator(self, test: Test) -> Source:
-        """Make each client read the leader and then resign, because a short run may contain neither
-        operation."""
+        """Make each client read who leads, and then resign. A short run might otherwise never do either."""
         return gen.each_thread([Operation(f, key="leader") for f in ("observe", "release")])
 
     def probe(self) -> Operation:

@@ -155,7 +155,7 @@ class _ActiveKey(msgspec.Struct, frozen=True):
 def create_initial_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
     """Return the keys that a run starts with, one for each key prefix in `homes`.
 
-    Only the last key, and the keys that later replace it, may be deleted by clients.
+    Clients may delete only the last of these keys. A key that later takes its place may be deleted too.
     """
     last = len(homes) - 1
     return tuple(_ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(homes))

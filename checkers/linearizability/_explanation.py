@@ -182,10 +182,11 @@ class ZoneExplainer:
         return values
 
     def _find_cas_rows_without_shown_writer(self, shown: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets in `shown` that a diagram of those operations must assume to be legal.
+        """Return the compare-and-sets in `shown` for which `shown` lacks the write of the expected value.
 
-        Such a compare-and-set expects a value whose write is not in `shown`, or a value that was written
-        twice, so that its write is unknown. The result has rows of `History.operations`.
+        `shown` has the operations that a diagram will draw. The diagram must assume that these
+        compare-and-sets are legal. One that expects a value which was written twice is included too, because
+        it is unknown which write it saw. The result has rows of `History.operations`.
         """
         trusted = [
             one
@@ -198,14 +199,14 @@ class ZoneExplainer:
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
     def _describe_zone(self, first: int, last: int) -> dict[str, Any]:
-        """Describe as JSON the time interval between the completion of `first` and the invocation of `last`.
+        """Describe a zone as JSON: the time between the completion of `first` and the invocation of `last`.
 
-        Consider one write, with the reads and compare-and-sets that depend on it. Of those operations,
-        `first` completed first (-1 for the initial value), and `last` was invoked last. Gibbons & Korach call
-        the interval their zone.
+        A zone (Gibbons & Korach) belongs to a group of operations: one write, and the reads and
+        compare-and-sets that depend on it. `first` is the operation of the group that completed first, or -1
+        for the initial value. `last` is the one that was invoked last.
 
-        The field "forward" is true if the completion comes before the invocation. The register then certainly
-        held one of those operations' values throughout the interval.
+        The field "forward" is true if `first` completed before `last` was invoked. The register then
+        certainly held one of the group's values throughout the interval.
         """
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
@@ -393,11 +394,12 @@ class ZoneExplainer:
         )
 
     def _find_first_stale_read(self, late: int, over: int) -> int:
-        """Given the stale read `late`, return the earliest operation that missed the same overwrite.
+        """Return the simplest example of a stale read that missed the write `over`.
 
-        `over` is the overwriting operation. The candidates began after `over` completed, and observed the
-        same value as `late`, or a value linked to it by compare-and-sets. The oldest value is preferred, and
-        then the earliest completion, because that operation makes the simplest evidence.
+        `late` is a read that is known to have missed that write. The candidates are the operations that began
+        after `over` completed, but still observed the value of `late`, or a value linked to it by
+        compare-and-sets. The candidate with the oldest value wins. Among equals, the one that completed first
+        wins.
         """
         columns = self.columns
         root = columns.observed[late]
@@ -424,7 +426,7 @@ class ZoneExplainer:
         return int(witness)
 
     def _has_later_observed_write(self, writer: int) -> bool:
-        """Return whether any operation observed a value that was written after this write completed."""
+        """Return whether any observed value comes from a write that began after `writer` completed."""
         columns = self.columns
         writes = columns.written[self.mine] >= 0
         later = self.mine[writes & (columns.start[self.mine] > columns.finish[writer])]

@@ -17,9 +17,10 @@ _FAILED = "failed cas"
 class _DiagramRegisterModel(CasRegister):
     """A register model for diagrams, which also checks failed compare-and-sets.
 
-    A cas may fail only if the register does not hold the expected value. A diagram shows only some of the
-    history's writes, so `granted` has the values whose writes it omits. A successful cas that expects such a
-    value is legal in any state.
+    A cas may fail only if the register does not hold the expected value.
+
+    A diagram draws only some of the history's writes. `granted` has the values of the writes that are not
+    drawn. A successful cas that expects one of those values is legal in any state.
     """
 
     def __init__(self, initial: Hashable, granted: frozenset[Hashable]) -> None:

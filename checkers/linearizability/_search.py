@@ -202,10 +202,10 @@ class _TransitionTable:
         self._states: set[int] = set()
 
     def add_transitions(self, state: int, missing: int, window: Shorts) -> None:
-        """Compute and store the result of applying the operation with the id `missing` in `state`.
+        """Add to the table the state that results from applying one operation in `state`.
 
-        The first time that `state` is seen, do the same for all operations in progress (`window`), because
-        the search will need those transitions next.
+        `missing` is that operation's id. `window` lists the operations in progress. If `state` is new to the
+        table, their transitions are added too, because the search will need them next.
         """
         assert self._step is not None, "an operation of a TABLE model, and no model"
         classes = {missing}

@@ -116,11 +116,11 @@ def _keep_observed_crashed_writes(
     keep: NDArray[np.bool_],
     wanted: NDArray[np.bool_],
 ) -> None:
-    """Set `keep[i]` for each crashed write or cas i whose new value another operation observes.
+    """Mark in the mask `keep` each crashed write or cas whose new value was observed by another operation.
 
     The arguments up to `horizon` are the fields of `_search.SearchProblem`. `wanted` is a mask of the
-    observed values. A crashed cas that is kept observes its expected value, so that value is added to
-    `wanted`. With `all_`, every crashed write and cas is kept.
+    observed values. When a crashed cas is marked, its expected value counts as observed too, and is added to
+    `wanted`. With `all_`, every crashed write and cas is marked.
     """
     latest = np.full(len(wanted), -1, np.int64)  # per value, the head of a list of its crashed writers
     older = np.full(len(kind), -1, np.int64)
@@ -311,10 +311,11 @@ def build_search_arrays(
 
 @njit(cache=True, nogil=True)
 def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
-    """Fill the rows of `table` for the register values that are written only once (the mask `once`).
+    """For each register value that is written only once, record in `table` which operations observe it.
 
-    The column LAST_BEGIN gets the time at which the last operation in `ops` that observes the value begins.
-    The column SUCCESSOR gets the cas that replaces the value, if there is one.
+    `once` is a mask of those values, and `ops` has the operations. `table` has a row for each value. Its
+    column LAST_BEGIN gets the time at which the value's last observer begins. Its column SUCCESSOR gets the
+    cas that replaces the value, if there is one.
     """
     for i in range(len(ops)):
         kind, value = ops[i, KIND], ops[i, OBSERVED]
@@ -328,9 +329,10 @@ def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts
 def _fill_last_observable_time_of_writes(ops: Shorts, crashed: Shorts, values: int) -> None:
     """Compute for each write in `ops` the last moment at which any operation can observe its value.
 
-    The result goes into the column LAST_USE of `ops`. An operation cannot observe write A if it begins after
-    the completion of another write that began after A completed. `crashed` has the crashed operations, and
-    `values` is the number of value ids.
+    The result goes into the column LAST_USE of `ops`. For example, if write B begins after write A has
+    completed, then no operation that begins after B has completed can observe A.
+
+    `crashed` has the crashed operations, and `values` is the number of value ids.
     """
     count = len(ops)
     # per frontier, the first completion of the writes that begin there or later

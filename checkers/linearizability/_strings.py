@@ -289,11 +289,13 @@ class _PrefixTree:
     def list_ways_to_match_writes_to_nodes(
         self, places: Sequence[int], makers: Sequence[int], calls: _KvOperations, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
-        """List the ways to decide which write produced each occurrence of one string in the reads.
+        """For a string that was written several times, list the ways to match its writes to its occurrences.
 
-        `places` are the tree nodes that end with the string, and `makers` are the indices in `calls` of the
-        string's puts and appends. `nodes` has the tree node that each call read, or -1. Each way is a list of
-        (write, node) pairs. Ways that contradict real time are left out, unless all do.
+        For example, if "x" was appended twice and "xyx" was read, either append may have added the first "x".
+
+        `places` are the occurrences: the tree nodes that end with the string. `makers` are the indices in
+        `calls` of the string's puts and appends. `nodes` has the tree node that each call read, or -1. Each
+        way is a list of (write, node) pairs. Ways that contradict real time are left out, unless all do.
         """
         ways = [
             list(zip(chosen, places, strict=True))

@@ -80,10 +80,10 @@ def check_versions(history: History, columns: RegisterOperations) -> tuple[Bytes
 def may_evidence_show_another_violation(
     history: History, columns: RegisterOperations, evidence: Evidence
 ) -> bool:
-    """Return whether `evidence` may show a second violation, besides that of the operation which it blames.
+    """Return whether the operations that `evidence` does not blame may contradict their version numbers.
 
-    Evidence from `_zones` is based on values alone. So its remaining operations can still contradict the
-    version numbers that they report, which is what this function checks.
+    `_zones` builds evidence from values alone, and ignores the version numbers that operations report. So its
+    evidence can show a second violation, besides the one that it explains.
     """
     invoked = history.operations.invoke[columns.row]
     rest = columns.select_operations(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))
@@ -94,7 +94,10 @@ def may_evidence_show_another_violation(
 
 
 class CrashedOperations(NamedTuple):
-    """The crashed operations that may have created a version."""
+    """An index of the crashed writes and compare-and-sets, by the value that each tried to write.
+
+    Such an operation may have created a version for which no successful write is known.
+    """
 
     unused: Shorts
     """For each value, its first crashed write that is not yet assigned to a version."""

@@ -489,9 +489,11 @@ class _LinearizabilityCheck:
     ) -> None:
         """Record a violation on `key`, unless the last recorded violation is on the same key.
 
-        `evidence` builds the explanation, and is called only if needed. `event` is the invocation of the
-        offending operation. `over` is the event after which that operation's result was illegal, if known.
-        The two events are used to choose which violations to report.
+        `evidence` builds the explanation, and is called only if needed.
+
+        `event` and `over` are indices in the history, which help to choose the violations to report. At
+        `event`, the offending operation was invoked. After `over`, its result was no longer legal. `over` is
+        None if that moment is unknown.
         """
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
             self.violations.append(ViolationCandidate(key, event, evidence, over))

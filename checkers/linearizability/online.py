@@ -95,7 +95,7 @@ class _WriteChain:
         self.first = first
         self.last = last
         self.over = NEVER
-        """The event at which a chain that this one hides on the stairs proved that this one had ended."""
+        """The event by which this chain had ended, as proved by a chain that it keeps off the stairs."""
 
 
 class _Version:

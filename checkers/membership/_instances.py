@@ -33,8 +33,8 @@ class ServiceInstance:
     def may_node_have_been_replaced(self, membership: MembershipHistory, end_ns: int) -> bool:
         """Return whether a fault may have replaced the node on which this service instance is registered.
 
-        The result is True if a fault with unknown effects was active at any time from the instance's
-        registration until `end_ns` or its deregistration, whichever came first.
+        Any fault with unknown effects may have done so, if it was active while the instance was registered.
+        Only the time up to `end_ns` counts.
         """
         return any(
             condition.vague

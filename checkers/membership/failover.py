@@ -150,11 +150,11 @@ class _FailoverCheck:
     def measure_outages(
         self, answers: Sequence[tuple[Op, Op]], stretch: StablePeriod, component: frozenset[str]
     ) -> None:
-        """Update `self.without`, the longest time for which a datacenter's clients found no instance.
+        """Measure the outages in the period `stretch`, and keep the longest in `self.without` (seconds).
 
-        The time is in seconds. Only the period `stretch` is measured, and only for datacenters that have a
-        majority of their servers among the connected nodes `component`. `answers` has the invocation and
-        completion of each query.
+        An outage is a time in which no query from a datacenter found an instance of the service. `answers`
+        has the invocation and completion of each query. A datacenter counts only if a majority of its servers
+        is in `component`, a group of connected nodes.
         """
         for datacenter in self.checker.datacenters.values():
             if datacenter.has_server_majority_in(component):
@@ -184,10 +184,11 @@ class _FailoverCheck:
     def check_response(
         self, asked: Op, answered: Op, stretch: StablePeriod, component: frozenset[str]
     ) -> None:
-        """Check that a query returned running instances, from the client's own datacenter if that has any.
+        """Check that a query returned running instances, and failed over only if its own datacenter had none.
 
         `asked` and `answered` are the query's invocation and completion. `component` has the nodes that the
-        client's node could reach. That set must not have changed in the `bound` seconds before the query.
+        client's node could reach throughout the period `stretch`. That period must include the `bound`
+        seconds before the query.
         """
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]

@@ -44,7 +44,10 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class UserEvents:
-    """Checks that every user event reaches every connected agent once, within `spread` seconds."""
+    """Checks that every user event reaches every connected agent once, within `spread` seconds.
+
+    A user event is a message that a client asks an agent to broadcast through gossip.
+    """
 
     spread: float
     formula: str = ""

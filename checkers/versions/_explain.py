@@ -62,7 +62,7 @@ class VersionDescriber:
     def add_writers_of_values_read(self, operations: list[int], accused: int) -> list[int]:
         """Return `operations` plus the writes whose values they read, to give the evidence some context.
 
-        The write that the offending operation, `accused`, read from is not added.
+        `accused` is the offending operation. No write is added for it.
         """
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.get_writer(version) for version in observed if version >= 0)]
@@ -77,7 +77,7 @@ class VersionDescriber:
         return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
 
     def find_first_operation_proving_version(self, version: int) -> int:
-        """Return the first operation to complete that proves that the version was written.
+        """Return the operation whose completion was the first proof that `version` had been written.
 
         Return -1 for an initial version.
         """

@@ -387,10 +387,13 @@ def _extend_clock_along_cas_chain(
     session: Column,
     position: Column,
 ) -> None:
-    """Update a version's vector clock to include the versions that it replaced by compare-and-set.
+    """If a compare-and-set wrote `version`, merge the replaced version's vector clock into that of `version`.
 
     The replaced version may itself come from a compare-and-set, so the whole chain is followed. The clock of
     version v is `clocks[kept[v]]`, and `complete[kept[v]]` records that this update has been done.
+
+    `writer` has the operation that wrote each version. For each operation, `observed` has the version that it
+    expected, `session` its session, and `position` its place among the writes of that session.
     """
     chain = [version]
     while True:

@@ -69,9 +69,9 @@ class Read(NamedTuple):
     """For a read with a limit, the number of keys that the store counted."""
 
     def is_key_within_result_limit(self, key: str) -> bool:
-        """Return whether `key` is in the range that this read covered before it reached its limit on results.
+        """Return True unless this read may have omitted `key` because it reached its limit on results.
 
-        If so, the read must show the key if the key exists.
+        If the result is True and the key exists, the read must show it.
         """
         return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 
@@ -290,9 +290,9 @@ class RevisionLog:
         return (changes[place] for place in places)
 
     def may_key_have_been_deleted(self, put: KeyChange, revision: int, witness: Call) -> bool:
-        """Return whether a delete of unknown outcome may have removed the key of `put` by `revision`.
+        """Return whether the key that `put` wrote may have been deleted again by the time of `revision`.
 
-        Only deletes that began before the operation `witness` ended count.
+        Only deletes of unknown outcome count, and only if they began before the operation `witness` ended.
         """
         taken = bisect_right(self._acknowledged, revision) - bisect_right(self._acknowledged, put.revision)
         return taken < revision - put.revision and self._has_indeterminate_delete(put.key, witness)

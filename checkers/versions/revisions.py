@@ -137,10 +137,13 @@ def _count_operations(calls: ParsedOperations) -> dict[str, int]:
 
 
 def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[Anomaly]:
-    """Yield an anomaly for each write or read whose revision is behind one that was returned before it began.
+    """Yield an anomaly for each write or read that returned too old a revision.
 
-    A write that changes something must get a strictly higher revision. With `fresh`, a read that is behind
-    its own node's earlier responses is reported as a decreasing revision instead of a stale read.
+    An operation's revision must be at least as high as every revision that was returned before the operation
+    began. For a write that changes something, it must be strictly higher.
+
+    A read that breaks this rule is reported as a stale read. But if `fresh` is set and the read's own node
+    had already returned a higher revision, it is reported as a decreasing revision.
     """
     writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
     seen = [

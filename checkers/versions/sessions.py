@@ -318,10 +318,10 @@ class _SessionCheck:
         return self._build_evidence(name, version, text, [before, at, *shown], at)
 
     def _build_causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
-        """Build the evidence that the edge with index `edge` in `past` violates PRAM or causal consistency.
+        """Build the evidence for a violation of PRAM or causal consistency, whichever `name` says.
 
-        The edge's operation read or wrote a version that is older than a write which its session already knew
-        of. `name` is the violated guarantee.
+        An operation read or wrote an older version than a write that its session already knew of. `past` has
+        the ordering constraints between versions, and `edge` is the index of the violated one.
         """
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])

@@ -210,8 +210,10 @@ def _find_versions_that_should_wake_watches(
     """Find, for each blocking query (watch), the version whose write should have made it return.
 
     Watch i is the operation at `row[i]`. It waited for `key[i]` to change after `index[i]`, and returned the
-    index `shown[i]` (-1 if it did not succeed). It should wake at the first version to take effect that has a
-    number above `index[i]`, or that certainly overwrote the version with that number.
+    index `shown[i]` (-1 if it did not succeed).
+
+    A version counts as a change if its number is above `index[i]`, or if it certainly overwrote the version
+    with that number. The watch should wake at the first such version that takes effect.
 
     Return two arrays: the event by which that version had taken effect, and the version.
     """

@@ -259,7 +259,10 @@ def _check_returned_elements_were_inserted(
 
 
 def find_possibly_empty_moments(box: ContainerHistory) -> NDArray[np.bool_]:
-    """Return, for each interval between two consecutive events, whether the container can be empty in it."""
+    """Return a mask of the moments at which the container may have been empty.
+
+    Moment i is the time between the history's events i and i + 1.
+    """
     elements, horizon = box.elements, box.calls.horizon
     inside = elements.select(elements.certainly_present & ~elements.missing)
     missing = elements.select(elements.missing)
@@ -278,7 +281,7 @@ def find_possibly_empty_moments(box: ContainerHistory) -> NDArray[np.bool_]:
 
 
 def find_earliest_empty_moments(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
-    """Return, for each operation, the first moment during it at which the container may have been empty.
+    """For each operation, find the first moment at which it could have seen the container empty.
 
     Operation i lasts from the event `start[i]` to the event `finish[i]`. `allowed` is a mask of the events
     after which the container may have been empty. The result is -1 for an operation that has no such moment.

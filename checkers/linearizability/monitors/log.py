@@ -130,13 +130,13 @@ def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> N
 def _assign_crashed_appends_to_offsets(
     calls: CallColumns, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
 ) -> Violation | None:
-    """Give each crashed append whose record was read the offset at which it was read.
+    """Work out the offsets of crashed appends, from the reads that returned their records.
 
-    `append` maps each offset to its append, or to -1, and is updated. `reads` are the reads that found a
-    record, `places` are their offsets, and `appends` are all the appends.
+    The results go into `append`, which maps each offset to its append, or to -1. `appends` lists all appends.
+    `reads` lists the reads that found a record, and `places` has the offsets that they read.
 
-    Return a violation if a read shows a record that cannot be at its offset. Raises MonitorCannotDecide if
-    several crashed appends have the record that was read.
+    Return a violation if a read shows a record that cannot be at its offset. Raises MonitorCannotDecide if a
+    record that was read matches several crashed appends.
     """
     codes = assign_value_ids(calls.arguments(appends) + calls.results(reads))
     code_of = np.full(len(calls), -1, np.int64)

@@ -102,12 +102,13 @@ def _build_order_violation(box: ContainerHistory, order: NDArray[np.int64], elem
 def _match_crashed_removals_to_missing_elements(
     box: ContainerHistory, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
 ) -> None:
-    """Check that removals of unknown outcome can account for the inserted elements that were never returned.
+    """Check that the crashed removals can explain the missing elements of a priority queue.
 
-    The earliest such removals are paired with the elements that must leave first. Raises MonitorCannotDecide
-    if that pairing is not linearizable, because no other pairing is tried.
+    An element is missing if it was inserted, but no removal returned it. The earliest crashed removals are
+    paired with the elements that must leave first. Raises MonitorCannotDecide if that pairing is not
+    linearizable, because no other pairing is tried.
 
-    `order` sorts the elements by value, and `moment` has the earliest time at which each returned element can
+    `order` sorts the elements by value. `moment` has the earliest time at which each returned element can
     have been removed. `allowed` is a mask of the moments at which the queue may have been empty.
     """
     elements, calls = box.elements, box.calls

@@ -121,10 +121,11 @@ class _LifoCheckResult:
 
     @classmethod
     def from_container(cls, box: ContainerHistory) -> _LifoCheckResult:
-        """Check the LIFO order of the elements that were certainly on the stack at some time.
+        """Check that the stack history `box` is last in, first out, and return the result.
 
-        The push of such an element finished before its pop began. If any pop crashed, the elements that no
-        pop returned are left out, because the crashed pop may have removed them.
+        Only elements that were certainly on the stack at some time take part: their push finished before
+        their pop began. If any pop crashed, elements that were never returned are left out, because that pop
+        may have removed them.
         """
         elements = box.elements
         return cls.from_elements(
@@ -146,10 +147,10 @@ class _LifoCheckResult:
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
     def find_elements_proving_period_non_empty(self, turn: int) -> list[int]:
-        """Return the fewest elements which prove that the stack was never empty during one period.
+        """Return the fewest elements that together kept the stack non-empty throughout one period.
 
-        The period is the one that the LIFO check examined in its step number `turn`. Elements that the check
-        removed in earlier steps are not used.
+        The LIFO check examines one period in each step, and `turn` is the number of the step. Elements that
+        earlier steps removed from the history are not used.
         """
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
         chosen, _ = find_fewest_elements_covering_period(
@@ -159,9 +160,10 @@ class _LifoCheckResult:
 
 
 def _build_lifo_violation(box: ContainerHistory, nest: _LifoCheckResult) -> Violation:
-    """Build the violation for a period in which no element stayed at the bottom of a non-empty stack.
+    """Build the violation for a stack history that is not last in, first out.
 
-    `nest` is the result of the LIFO check that found the period.
+    `nest` is the result of the failed check. It names a period in which the stack was never empty, although
+    no single element can have stayed at its bottom throughout.
     """
     elements = box.elements
     chosen = shrink_counterexample_elements(
@@ -197,11 +199,12 @@ def _describe_late_or_missing_pop(box: ContainerHistory, element: int) -> str:
 
 
 def _find_lost_elements(box: ContainerHistory, nest: _LifoCheckResult) -> NDArray[np.int64]:
-    """Return the elements that vanished from the stack, if the crashed pops are too few to have removed them.
+    """Return the elements that must have left the stack, if there were too few pops to remove them all.
 
-    `nest.late` lists the elements that no pop returned, and the result has indices into that list. They are
-    sorted by the moment by which the element must have left. The result is empty if enough crashed pops began
-    in time.
+    `nest.late` lists the elements that no pop returned, and `nest.deadline` says when each must have left.
+    Each needs a crashed pop that began before its deadline. If there are enough such pops, the result is
+    empty. Otherwise it has indices into `nest.late`, sorted by deadline, up to the first element for which no
+    pop is left.
     """
     urgent = np.argsort(nest.deadline, kind="stable")
     takers = np.searchsorted(box.crashed_start, nest.deadline[urgent])
@@ -233,12 +236,13 @@ def _check_missing_elements(box: ContainerHistory, nest: _LifoCheckResult) -> Vi
 def _match_crashed_pops_to_missing_elements(
     box: ContainerHistory, nest: _LifoCheckResult, allowed: NDArray[np.bool_]
 ) -> Violation | None:
-    """Check that pops of unknown outcome can have removed the elements that were pushed but never returned.
+    """Check that the crashed pops can explain the missing elements of a stack.
 
-    The earliest such pops are paired with the elements that must leave first. Return None if that pairing is
-    linearizable. Otherwise raise MonitorCannotDecide, because no other pairing is tried.
+    An element is missing if it was pushed, but no pop returned it. The earliest crashed pops are paired with
+    the elements that must leave first. Return None if that pairing is linearizable. Otherwise raise
+    MonitorCannotDecide, because no other pairing is tried.
 
-    `box` is the stack's history, and `nest` has the elements with their deadlines for leaving. `allowed` is a
+    `box` is the stack's history, and `nest` says by when each missing element must have left. `allowed` is a
     mask of the moments at which the stack may have been empty.
     """
     elements, calls = box.elements, box.calls
@@ -379,11 +383,13 @@ def _set_pop_deadlines(
     limit: int,
     cause: int,
 ) -> None:
-    """Set a deadline for leaving the stack on some of the elements that were pushed but never returned.
+    """Record that the missing elements pushed between `after` and `before` must have been popped by `limit`.
 
-    The push of element e lasts from `late_start[e]` to `late_finish[e]`. The segment tree `unsettled` has the
-    elements without a deadline. Each one whose push overlaps the interval from `after` to `before` is removed
-    from the tree, and gets `deadline[e] = limit` and `reason[e] = cause`.
+    An element is missing if no pop returned it. The push of element e lasts from `late_start[e]` to
+    `late_finish[e]`, and needs only to overlap the interval.
+
+    Only elements without a deadline are affected, which the segment tree `unsettled` holds. Each one is
+    removed from the tree, and gets `deadline[e] = limit` and `reason[e] = cause`.
     """
     first: int = np.searchsorted(late_finish, after, side="right")  # type: ignore[assignment]
     while True:
