@@ -119,7 +119,7 @@ class Network(Protocol):
 
 
 class Listener(Protocol):
-    """A bound listening address."""
+    """A listening socket, as returned by `Network.listen`."""
 
     @property
     def address(self) -> Address: ...

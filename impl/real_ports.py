@@ -68,7 +68,10 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def _now_ns() -> int:
-    """Return a monotonic time that includes system suspend, during which another leader may be elected."""
+    """Return the time of a monotonic clock that keeps running while the machine is suspended.
+
+    A lease must expire during a suspend too, because the other servers may elect a new leader meanwhile.
+    """
     return time.clock_gettime_ns(_CLOCK)
 
 
@@ -129,13 +132,16 @@ class SystemTimer:
 
 
 class SystemDisk:
-    """`ports.Disk` over one directory, which is created if it is missing and locked until `close`.
+    """The real implementation of `ports.Disk`, which keeps its files in `directory`.
+
+    The directory is created if it is missing, and is locked until `close`. Raises DirectoryInUse if another
+    process has locked it.
 
     Names that start with a dot are reserved for the lock and for temporary files. Leftover temporary files
     are removed at startup. Files in subdirectories are accessed only by name, and are not listed.
 
-    Calls on the same file must not overlap, except for an `append` during a `sync`, which may or may not
-    flush it. Raises DirectoryInUse if another process holds the directory.
+    Calls on the same file must not overlap, with one exception: `append` may be called during a `sync`. That
+    sync may or may not flush the appended data.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -351,7 +357,10 @@ def make_system_ports(disk: SystemDisk) -> Ports:
 
 @contextlib.contextmanager
 def _add_path_to_errors(path: Path) -> Iterator[None]:
-    """Add `path` to an OSError from the enclosed calls, whose errors on descriptors have no file name."""
+    """Re-raise any OSError from the `with` block with `path` as its file name.
+
+    Errors from calls on a file descriptor would otherwise not name the file.
+    """
     try:
         yield
     except OSError as error:
@@ -365,7 +374,10 @@ def _write_all(descriptor: int, data: bytes) -> None:
 
 
 def _make_directory(directory: Path) -> None:
-    """Create a directory and its parents durably, so that synced files cannot vanish with them."""
+    """Create a directory and any missing parents, and sync each new directory entry to disk.
+
+    Otherwise a power cut could lose the directory, together with the synced files in it.
+    """
     if directory.is_dir():
         return
     _make_directory(directory.parent)

@@ -15,7 +15,7 @@ PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 
 
 class Address(msgspec.Struct, frozen=True, array_like=True):
-    """A tagged address of a service."""
+    """An additional address and port of a service, such as its WAN address (Consul: TaggedAddresses)."""
 
     address: str
     port: int

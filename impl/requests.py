@@ -151,7 +151,8 @@ class ServerContext(Protocol):
 
     @property
     def gossip(self) -> Gossip:
-        """The gossip core that lists the servers: the WAN pool's if federated, otherwise the LAN pool's."""
+        """The gossip core in which to look up servers: that of the WAN pool, or of the LAN pool if there is
+        no WAN pool."""
         ...
 
     def datacenters(self) -> Sequence[str]:

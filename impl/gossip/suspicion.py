@@ -9,8 +9,11 @@ from . import formulas
 
 
 class Suspicion:
-    """The timeout after which a suspected member is declared dead. It shrinks from `max_ns` to `min_ns` as up
-    to `expected` other members confirm the suspicion."""
+    """The timeout after which a suspected member is declared dead.
+
+    The timeout starts at `max_ns`, and gets shorter each time another member confirms the suspicion. It
+    reaches `min_ns` after `expected` confirmations.
+    """
 
     def __init__(self, accuser: str, expected: int, min_ns: int, max_ns: int, now_ns: int) -> None:
         self._accusers = {accuser: None}

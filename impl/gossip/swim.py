@@ -173,7 +173,12 @@ class Swim:
         return update.incarnation > node.incarnation
 
     def _handle_alive_update_about_self(self, update: Alive) -> None:
-        """Handle an alive update about this node. It may predate a restart, or come from a name conflict."""
+        """Handle an alive update that names this node.
+
+        If the update has another address, warn of a name conflict. If it is newer than this node's own state
+        or contradicts it, as can happen after a restart, refute it. Ignore the update if it has an older
+        incarnation, or if this node is leaving.
+        """
         if self._leaving or update.incarnation < self._me.incarnation:
             return
         if wire.unpack_address(update.address, update.port) != self._me.address:
@@ -269,11 +274,11 @@ class Swim:
         self._on_member_dead_or_left(node)
 
     def _handle_accusation_against_self(self, update: Suspect | Dead) -> None:
-        """Refute an update that says that this node is suspect or dead, unless this node is leaving.
+        """Refute an update that calls this node suspect or dead, unless this node is leaving.
 
-        An update with an older incarnation was refuted before, and is ignored. But if it is more than
-        `INCARNATION_STEP_MAX` behind, it is refuted again, because a peer raises a member's incarnation by at
-        most that much per refutation.
+        An update with a slightly older incarnation has already been refuted, and is ignored. An update that
+        is more than `INCARNATION_STEP_MAX` incarnations old is refuted again. Peers accept an increase of at
+        most that size per refutation, so they need several refutations to catch up.
         """
         ahead = self._me.incarnation - update.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:
@@ -343,7 +348,7 @@ class Swim:
                     self._handle_suspect_update(Suspect(state.incarnation, state.name, self.name))
 
     def _merge_dead_member_state(self, state: NodeState) -> None:
-        """Mark a member that a peer's push/pull reports as dead as only suspect.
+        """Suspect a member that a peer's push/pull lists as dead, instead of declaring it dead.
 
         After a partition heals, the peer may wrongly consider all members on this side dead (rule 5 of this
         module).

@@ -104,7 +104,10 @@ class NodeTable:
         return tuple(self._order)
 
     def add_shared_nodes(self, shared: Mapping[str, Node]) -> None:
-        """Add live nodes whose records other tables use too. A node that is already in this table is kept."""
+        """Add the live nodes in `shared` without copying their records, so that many tables can share them.
+
+        If this table already has a node of the same name, it keeps its own record.
+        """
         own = self._by_name
         self._by_name = CopyOnWriteDict(shared)
         for node in own.values():

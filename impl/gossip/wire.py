@@ -102,8 +102,11 @@ class Ping(msgspec.Struct, frozen=True):
 
 
 class IndirectPing(msgspec.Struct, frozen=True):
-    """A request to ping the member `node` at the address `target` on the sender's behalf (SWIM's
-    ping-req). The receiver forwards the ack with the sequence number `sequence`."""
+    """A request that the receiver ping a third member on the sender's behalf (SWIM's ping-req).
+
+    `node`, `target` and `port` are that member's name, IP address and port. If the member responds, the
+    receiver sends the requester an `Ack` numbered `sequence`.
+    """
 
     sequence: int
     target: bytes
@@ -175,7 +178,7 @@ class PushPull(msgspec.Struct, frozen=True):
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
-    """The response of a peer that could not read or refused a stream's request."""
+    """An error response on a TCP stream. A peer sends it when it cannot parse a request, or refuses it."""
 
     text: str
 
@@ -532,10 +535,11 @@ class FieldReader:
         raise self.make_error(field, f"is not an IP address: {value.hex()}")
 
     def read_versions(self) -> Versions:
-        """Return the sender's lowest, highest and current version of memberlist's protocol and then of
-        Serf's, or six zeros if the field is missing.
+        """Return the six protocol versions in the `Vsn` field, or six zeros if the field is missing.
 
-        go-msgpack encodes them as a string, and newer codecs as an array.
+        The first three are the member's lowest, highest and current version of memberlist's protocol. The
+        last three are the same for Serf's protocol. go-msgpack encodes them as a string, and newer codecs as
+        an array.
         """
         value = self.read_raw("Vsn")
         if value is None or value == b"":

@@ -77,7 +77,7 @@ class Agent(Protocol):
 
     @property
     def tables(self) -> Sequence[Schema[Any]]:
-        """The tables of all features."""
+        """The schemas of all tables in the replicated state."""
         ...
 
     async def resolve_token(self, token: str) -> Authorizer:

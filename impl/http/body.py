@@ -27,7 +27,11 @@ stack where it is forwarded."""
 
 
 async def read(exchange: Exchange, kind: type[Kind], *, optional: bool = False) -> Kind:
-    """Decode the request body as `kind`, whose fields must all have defaults. Raises HttpError 400."""
+    """Decode the request's JSON body as the type `kind`. Raises HttpError 400 if the body is invalid.
+
+    All fields of `kind` must have defaults. With `optional`, an empty body is accepted, and gives those
+    defaults.
+    """
     body = await exchange.read_body(BODY_BYTES_MAX)
     if optional and not body:
         return kind()

@@ -144,8 +144,10 @@ class Exchange(NamedTuple):
             pass
 
     async def apply(self, command: Command[Result], datacenter: str = "") -> Result:
-        """Apply a command and return its result. A given `datacenter` overrides `?dc`. Raises
-        RequestFailed."""
+        """Send a write command to the cluster, and return its result once the leader has applied it.
+
+        A nonempty `datacenter` overrides the `?dc` query parameter. Raises RequestFailed.
+        """
         options = self.options
         if datacenter:
             options = msgspec.structs.replace(options, datacenter=datacenter)

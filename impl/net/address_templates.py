@@ -218,9 +218,10 @@ def _matches_selector(one: Interface, selector: str, wanted: str) -> bool:
 
 
 def _has_flags(one: Interface, wanted: str) -> bool:
-    """Return whether the interface matches `wanted`, a list of flags such as "up|loopback".
+    """Return whether the interface `one` matches `wanted`, a list of flags such as "up|broadcast".
 
-    It matches if it has all of the listed `_INTERFACE_FLAGS`, or any of the listed `_ADDRESS_FLAGS`.
+    Some flags describe the device, such as "up". Others describe its address, such as "forwardable". The
+    interface matches if it has all of the listed device flags, or any of the listed address flags.
     """
     names = wanted.lower().split("|")
     for name in names:

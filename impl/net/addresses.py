@@ -18,8 +18,10 @@ UNIX = "unix://"
 
 
 def parse_listen_addresses(text: str) -> tuple[str, ...]:
-    """Expand a list of listen addresses, and return them normalized and without duplicates. Raises
-    ValueError."""
+    """Parse a space-separated list of listen addresses, and return them normalized and without duplicates.
+
+    Templates such as `{{ GetPrivateIP }}` are expanded first. Raises ValueError.
+    """
     found = address_templates.expand_templates(text).split()
     return tuple(dict.fromkeys(one if one.startswith(UNIX) else normalize_ip(one) for one in found))
 

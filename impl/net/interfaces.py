@@ -23,7 +23,7 @@ _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 
 
 class Interface(NamedTuple):
-    """One address of an interface."""
+    """A network interface of this machine, such as eth0, with one of its IP addresses."""
 
     name: str
     address: Address
@@ -34,7 +34,7 @@ class Interface(NamedTuple):
 
 
 def list_interfaces() -> list[Interface]:
-    """Return all addresses, by interface. Raises OSError.
+    """Return one `Interface` for each IP address of this machine, sorted by interface index. Raises OSError.
 
     Link-local IPv6 addresses are left out, because they cannot be bound without a zone.
     """
@@ -66,7 +66,10 @@ def _find_default_interface() -> str | None:
 
 
 def _request_netlink_dump(request: int) -> Iterator[bytes]:
-    """Yield the payload of each message of the kernel's response."""
+    """Ask the kernel for a list over netlink, and yield the payload of each message in the response.
+
+    `request` is the netlink message type, such as RTM_GETADDR for the list of IP addresses.
+    """
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
         netlink.send(_HEADER.pack(_HEADER.size + 16, request, _DUMP_REQUEST, 1, 0) + bytes(16))
         while data := netlink.recv(1 << 16):

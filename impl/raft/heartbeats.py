@@ -40,8 +40,11 @@ class HeartbeatMixin(ReplicationMixin):
             self._broadcast_commit_index()
 
     def _start_heartbeat_round(self) -> None:
-        """Send a heartbeat to every follower. When a quorum has responded, the linearizable reads that were
-        waiting at this call are confirmed."""
+        """Send a heartbeat with a new round number to every follower.
+
+        The linearizable reads that are waiting now will be confirmed once a quorum has answered this round.
+        If the leader has not yet committed an entry of its own term, they wait for a later round.
+        """
         self._round += 1
         if self.has_committed_in_own_term:
             self._reads.assign_reads_to_round(self._round, self.commit_index)
@@ -82,12 +85,14 @@ class HeartbeatMixin(ReplicationMixin):
         return late_ns if late_ns >= self._config.heartbeat_interval_ns else 0
 
     def _shift_contact_times_after_pause(self, pause_ns: int) -> None:
-        """Move the time of each follower's last contact forward by `pause_ns`, the time for which this
-        leader's process was paused, so that the pause does not make the leader step down.
+        """Add `pause_ns` to the time of each follower's last contact, after this leader's process was paused.
 
-        Do nothing unless a quorum has answered a message sent within the heartbeat timeout, which proves that
-        no other leader has been elected. A partitioned leader therefore steps down after that timeout,
-        however often it pauses.
+        Without this, the followers would seem to have been silent during the pause, and the leader would step
+        down.
+
+        The times change only if a quorum has answered a message sent within the heartbeat timeout. That
+        proves that no other leader has been elected. A partitioned leader therefore steps down after that
+        timeout, however often it pauses.
         """
         sent = [progress.lease_ns for progress in self._voting_progress]
         if (

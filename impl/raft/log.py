@@ -164,11 +164,11 @@ class Log:
         return first
 
     def find_conflict_by_term(self, index: int, term: int) -> int:
-        """Return the last index at which this log can match another log, whose entry at `index` has `term`.
+        """Return the last index at which this log may still match another server's log.
 
-        That is the last index up to `index` at which this log's term is at most `term`. The search does not
-        go below `base_index`. This is the optimisation of Raft section 5.3, as in findConflictByTerm of
-        etcd-io/raft.
+        The other log has an entry of `term` at `index`, so none of its earlier entries has a higher term. The
+        search therefore goes back from `index`, and skips this log's entries with a higher term. It stops at
+        `base_index`. This is the optimisation of Raft section 5.3, as in findConflictByTerm of etcd-io/raft.
         """
         if index <= self.base_index:
             return index

@@ -19,7 +19,10 @@ class AddVoter(msgspec.Struct, frozen=True, tag=True):
 
 
 class AddNonvoter(msgspec.Struct, frozen=True, tag=True):
-    """A change that adds a server which receives the log but does not vote. A voter stays a voter."""
+    """A change that adds a non-voter: a server that receives the log but does not vote.
+
+    If the server is already a voter, it is not demoted.
+    """
 
     id: ServerId
     address: str
@@ -112,7 +115,11 @@ class Recovery(msgspec.Struct, frozen=True):
         return frozenset(server.id for server in self.configuration.servers)
 
     def build_configuration_history(self, index: int, entries: Iterable[Entry]) -> ConfigurationHistory:
-        """Return the configuration history of a recovered server whose log has `entries` after `index`."""
+        """Return a `ConfigurationHistory` that starts at `index` with the operator's list of servers.
+
+        `entries` are the log entries after `index`. Their configurations are added to the history, except for
+        those from before the recovery.
+        """
         return ConfigurationHistory(index, self.configuration, entries, max(1, self.term))
 
 
@@ -136,10 +143,10 @@ class ConfigurationHistory:
     def __init__(
         self, index: int, configuration: Configuration, entries: Iterable[Entry], forced_term: int = 0
     ) -> None:
-        """Start with `configuration` at `index`, and add the configurations in `entries`.
+        """Start with `configuration` at `index`, and add the configurations in the later log `entries`.
 
-        A nonzero `forced_term` means that `configuration` comes from a manual recovery. Entries up to that
-        term are then ignored.
+        If `configuration` comes from a manual recovery, pass a nonzero `forced_term`. Entries with that term
+        or a lower one predate the recovery, and are ignored.
         """
         self._history = [(index, configuration)]
         self._start = self._history[0]
@@ -163,8 +170,10 @@ class ConfigurationHistory:
         return self._history[-1][0]
 
     def configuration_at(self, index: int) -> Configuration:
-        """Return the configuration in force once the log has the entry at `index`. The history must not
-        have been compacted past `index`."""
+        """Return the last configuration that starts at or before the log index `index`.
+
+        The history must not have been compacted past `index`.
+        """
         return next(configuration for first, configuration in reversed(self._history) if first <= index)
 
     def append(self, entry: Entry) -> bool:

@@ -171,7 +171,10 @@ class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=True, gc
 
 
 class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """A follower's request for the next chunk: it has the first `offset` bytes of the snapshot at `index`."""
+    """A follower's request for the next chunk of a snapshot.
+
+    `index` identifies the snapshot, and `offset` is the number of bytes that the follower has received.
+    """
 
     source: ServerId
     target: ServerId

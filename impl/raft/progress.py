@@ -88,11 +88,11 @@ class Progress:
         self.snapshot_offset = 0
 
     def can_stop_sending_snapshot(self, base_index: int) -> bool:
-        """Return whether the leader can stop sending its snapshot to this follower.
+        """Return whether this follower no longer needs the snapshot that the leader is sending.
 
-        It can once the follower's match index has reached the snapshot's index, or `base_index`, the last
-        index that the leader has compacted. If the leader has compacted again meanwhile, the follower may
-        still need a newer snapshot.
+        That is the case once the follower has all entries that the snapshot covers, or all entries up to
+        `base_index`, the last index that the leader has compacted. The follower may still need a newer
+        snapshot, if the leader has compacted again meanwhile.
         """
         assert self.snapshot is not None
         return self.match_index >= min(self.snapshot.index, base_index)

@@ -33,8 +33,11 @@ class ReadOnlyQueryMixin(RaftState):
         self._reads.waiting.append(request)
 
     def _confirm_reads(self) -> None:
-        """Report a pending read in the next `Effects.reads` if a quorum has answered a heartbeat sent
-        after the read was requested. Those answers confirm that this server was still the leader."""
+        """Queue the newly confirmed linearizable reads for the next `Effects.reads`.
+
+        A read is confirmed once a quorum has answered a heartbeat that was sent after the read began. Those
+        answers prove that this server was still the leader.
+        """
         if self._reads.in_flight:
             self._reads_confirmed += self._reads.take_confirmed_reads(self._find_confirmed_round())
 

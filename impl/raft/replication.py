@@ -55,9 +55,9 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
         """Send `entries` to a follower in an AppendEntries that starts at `progress.next_index`.
 
-        Without entries, the message serves as a heartbeat or as a probe of the follower's log. If the entry
-        before `next_index` has been compacted, the message gives 0 as its previous index, where all logs
-        match.
+        Without entries, the message serves as a heartbeat or as a probe of the follower's log. The message
+        normally names the entry before `next_index`, for the follower's consistency check. If that entry has
+        been compacted, the message names index 0, which matches every log.
         """
         previous_index = progress.next_index - 1
         previous_term = self._log.term_at(previous_index)

@@ -45,7 +45,7 @@ class SnapshotMixin(TermMixin):
             self._log.compact(base_index)
 
     def term_at(self, index: int) -> int:
-        """Return the term of the entry at `index`, to label a snapshot taken there."""
+        """Return the term of the entry at `index`. A caller needs it to build a `Snapshot` at that index."""
         term = self._log.term_at(index)
         if term is None:
             raise self._make_invariant_violation(
@@ -54,7 +54,8 @@ class SnapshotMixin(TermMixin):
         return term
 
     def configuration_at(self, index: int) -> Configuration:
-        """Return the configuration in force at `index`, to label a snapshot taken there."""
+        """Return the cluster configuration at `index`. A caller needs it to build a `Snapshot` at that
+        index."""
         if not self.get_snapshot_index() <= index <= self._log.last_index:
             raise self._make_invariant_violation(
                 f"the configuration at {index} is wanted, which is not in the log"

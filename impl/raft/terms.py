@@ -32,12 +32,12 @@ class TermMixin(RaftState):
     leader."""
 
     def _should_accept_from_other_era(self, message: Message) -> bool:
-        """Return whether to accept a message from another era, that is, from a server that has been through
-        different manual recoveries.
+        """Return whether to accept a message from another era (the range of terms between two manual
+        recoveries).
 
-        A new server accepts any request, because it takes its era from its first leader. Servers that an
-        operator recovered together also accept each other's messages, because their eras differ if some of
-        them were recovered twice.
+        Such a message is accepted in two cases. First, a new server with an empty log accepts any request,
+        because it takes its era from its first leader. Second, a recovered server accepts messages from the
+        servers listed in its `peers.json`. One of them may be in another era because it was recovered twice.
         """
         is_new = self._log.last_index == 0 and not self.configuration.servers
         is_answer = isinstance(message, AppendReply | SnapshotReply | PreVoteReply | VoteReply)

@@ -15,11 +15,11 @@ class LeadershipTransferMixin(TermMixin):
     """The methods of `Raft` with which a leader transfers its leadership to another server."""
 
     def transfer_leadership(self, target: ServerId | None, now_ns: int) -> None:
-        """Transfer leadership to `target`, or to the most up-to-date voter if it is None.
+        """Start to transfer leadership to `target`, or to the most up-to-date voter if `target` is None.
 
-        Proposals are refused until the transfer ends, for an election timeout at most. It has succeeded when
-        `role` changes, and has failed when `transfer_target` is None again on a server that still leads.
-        Raises NotLeader, LeadershipTransferInProgress or TransferRefused.
+        The transfer lasts at most one election timeout, and proposals are refused meanwhile. If it succeeds,
+        this server steps down. If it fails, this server stays the leader and resets `self.transfer_target` to
+        None. Raises NotLeader, LeadershipTransferInProgress or TransferRefused.
         """
         self._now_ns = now_ns
         self._check_may_propose()
@@ -40,8 +40,9 @@ class LeadershipTransferMixin(TermMixin):
     def _maybe_send_timeout_now(self) -> None:
         """Send TimeoutNow to the target of a leadership transfer, which makes the target start an election.
 
-        Do nothing until the target has the whole log, so that it can win, and the whole log is committed, so
-        that this leader can report the outcome of every proposal that it accepted.
+        The message is sent only when two conditions hold. The target must have the whole log, so that it can
+        win. The whole log must be committed, so that this leader can report the outcome of every proposal
+        that it accepted.
         """
         if self.transfer_target is None or self.commit_index < self._log.last_index:
             return

@@ -178,11 +178,11 @@ class Agent:
         )
 
     async def _open_wan_pool(self, wan: WanPool) -> None:
-        """Open the WAN gossip pool. Raises OSError if its port is taken, with one exception.
+        """Open the WAN gossip pool. Raises OSError if its port is taken.
 
-        If the WAN port is the default, the server port is not, and no WAN join is configured, the server
-        instead runs without the pool. This keeps configurations of release ba1630d working, which put several
-        servers on one address and set no WAN port.
+        As an exception, the server logs a warning and runs without the pool if it has a custom server port,
+        the default WAN port, and no WAN addresses to join. Configurations written for release ba1630d need
+        this, because they put several servers on one address and set no WAN port.
         """
         config = self.config
         try:

@@ -125,7 +125,8 @@ class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
 
 
 class BootstrapPeer(ServerContext, Protocol):
-    """A server that takes part in the bootstrap."""
+    """The interface through which the bootstrap uses its own server: a `ServerContext` that also has a
+    `Bootstrapper` and can call other servers."""
 
     @property
     def bootstrapper(self) -> Bootstrapper: ...

@@ -213,9 +213,10 @@ class Driver:
         self._schedule_core_step()
 
     async def propose(self, command: bytes) -> Any:
-        """Replicate a command and apply it. Returns its result.
+        """Replicate a command, apply it to the state machine, and return its result.
 
-        Raises NotLeader or another ProposalRefused (it has not happened), or LeadershipLost (it may have).
+        Raises ProposalRefused, such as NotLeader, if the command will never be applied. Raises LeadershipLost
+        if the outcome is unknown.
         """
         if self.core.role is not Role.LEADER:
             raise NotLeader(self.core.leader)
@@ -253,7 +254,10 @@ class Driver:
         return self._clock.monotonic_ns() - max(self.core.leader_contact_ns, self._led_until_ns)
 
     def has_lease(self) -> bool:
-        """Return whether the leader lease is valid, so that `default` reads need no round trip."""
+        """Return whether this server has a valid leader lease.
+
+        If so, it can serve reads in the "default" consistency mode without contacting the other servers.
+        """
         return self.core.is_lease_valid(self._clock.monotonic_ns())
 
     def propose_configuration_change(self, change: ConfigurationChange) -> int:

@@ -197,9 +197,10 @@ class AclGuard:
         return _compile_authorizer(identity.rules, self._acl.default_allows, identity.accessor)
 
     async def _resolve_token_from_cache_or_server(self, secret: str) -> ResolvedToken | None:
-        """Resolve a token from the cache or from a server. Returns None if the down policy must decide.
+        """Look up a token in the cache, or else ask a server.
 
-        Raises RequestFailed if the token does not exist or has expired.
+        Return None if the request to the server fails and no cached result may be used. The `down_policy`
+        setting then decides the permissions. Raises RequestFailed if the token does not exist or has expired.
         """
         known, now_ns = self._cache.get(secret), self._ports.clock.monotonic_ns()
         if known is not None and now_ns - known.since_ns < self._acl.token_ttl_ns:
@@ -237,9 +238,11 @@ class AclGuard:
     # --- Authorizing requests on a server
 
     def route_to_primary_datacenter(self, request: Request[Any], options: Options) -> Options:
-        """Return `options`, redirected to the primary datacenter for requests on tokens, policies and roles.
+        """Return the options with which to route `request`.
 
-        Raises RequestFailed if a secondary datacenter cannot forward the request.
+        Only the primary datacenter stores ACL tokens, policies and roles, so a request about them gets that
+        datacenter as its target. For other requests, `options` is returned unchanged. Raises RequestFailed if
+        a secondary datacenter cannot forward the request.
         """
         primary, own = self._config.primary_datacenter, self._config.datacenter
         if primary in ("", own) or options.datacenter not in ("", own) or type(request) not in FOR_PRIMARY:
@@ -305,9 +308,9 @@ class FilteredQuery:
 
     @property
     def authorizer(self) -> Authorizer:
-        """The caller's permissions as this server knows them. The object is the same until they change.
+        """The current permissions of the caller's token. Raises RequestFailed.
 
-        Raises RequestFailed.
+        The same `Authorizer` object is returned until this server learns that the permissions have changed.
         """
         return self._context().authority
 

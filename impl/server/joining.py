@@ -25,14 +25,14 @@ async def join_configured_addresses(
     interval_ns: int,
     tries_max: int = 0,
 ) -> None:
-    """Join `pool` through the addresses in `once` and `retried`, whose default port is `port`.
+    """Join the gossip pool by contacting the configured addresses of other agents.
 
     Each address in `once` gets one attempt. Each address in `retried` is tried until it responds or belongs
-    to a known member, with pauses that grow up to `interval_ns`. Raises OSError if `tries_max` attempts reach
-    no agent; 0 means no limit.
+    to a known member. The pause between attempts grows up to `interval_ns`. `port` is used for addresses
+    without a port. Raises OSError if `tries_max` attempts reach no agent; 0 means no limit.
 
-    Consul, in contrast, stops after one success. If agents start during a partition, that leaves separate
-    pools that never merge, because neither knows a member of the other to reconnect to.
+    Consul stops retrying as soon as any one address responds. If agents start during a partition, they then
+    form separate pools that never merge, because neither pool knows a member of the other.
     """
     log = logging.getLogger(f"agent.serf.{pool.name}")
     pause_ns, joined, tries = FIRST_RETRY_NS, 0, 0

@@ -125,7 +125,10 @@ class GossipKeyring:
     # --- Keyring queries from other members
 
     async def handle_keyring_query(self, question: str, payload: bytes) -> KeyringResponse:
-        """Handle a Serf keyring query: list the keys, or apply one of `keys.CHANGES`."""
+        """Handle a Serf query that lists the keys, installs a key, makes a key primary, or removes a key.
+
+        `question` is the query's name, and `payload` holds the key, if any.
+        """
         async with self._changing:
             if self._keyring is None:
                 return KeyringResponse(False, _NO_KEYS if question == keys.LIST else _NO_KEYRING)

@@ -70,7 +70,7 @@ class LeaderTaskSupervisor:
         return self._driver.pending_coordinates
 
     def on_members_changed(self) -> None:
-        """Wake the duty that waits for a change in the gossip pool."""
+        """Signal that the gossip pool has changed, which wakes the task in `wait_for_member_change`."""
         self._members_changed.set()
 
     async def wait_for_member_change(self, timeout_ns: int) -> None:

@@ -338,7 +338,10 @@ class LocalState:
             self._mark_changed()
 
     async def reap_critical_services(self) -> None:
-        """Keep deregistering services whose checks stay critical beyond `DeregisterCriticalServiceAfter`."""
+        """Periodically deregister each service that has a check which has been critical for too long.
+
+        The limit is the check's `DeregisterCriticalServiceAfter` setting. Runs until cancelled.
+        """
         while True:
             await self._ports.clock.sleep(REAP_INTERVAL_NS)
             now_ns = self._ports.clock.monotonic_ns()

@@ -250,8 +250,11 @@ class RaftMembershipManager:
         )
 
     async def _can_join(self, server: ServerInfo, own_cluster: str) -> bool:
-        """Return whether a server responds at its address, has the advertised id, and is in no other
-        cluster."""
+        """Contact `server`, and return whether it may be added to Raft.
+
+        It must respond, have the id that it advertises in gossip, and not belong to another cluster.
+        `own_cluster` is this cluster's id.
+        """
         is_reported = self._refused.get(server.id) == "foreign"
         try:
             async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
@@ -279,8 +282,11 @@ class RaftMembershipManager:
         return True
 
     def _log_server_refusal(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
-        """Log why a server is not added to Raft, unless its last refusal had the same reason. Always returns
-        False."""
+        """Log the message `why`, which explains why `server` is not added to Raft. Always return False.
+
+        `obstacle` is the kind of reason. Nothing is logged if the server was last refused for the same kind
+        of reason.
+        """
         if self._refused.get(server.id) != obstacle:
             self._refused[server.id] = obstacle
             log.error("server %s (%s) is not added: %s", server.name, server.id, why)
@@ -329,8 +335,7 @@ class RaftMembershipManager:
             )
 
     async def _is_removed_from_raft(self) -> bool:
-        """Return whether this server has been removed from Raft, by asking the other live servers for their
-        configurations.
+        """Ask the other live servers for their Raft configurations, and return whether any omits this server.
 
         This server's own configuration may never show the removal, because the leader need not replicate to a
         server that it removes.

@@ -297,7 +297,11 @@ class _DatagramProtocol(asyncio.DatagramProtocol):
 
 
 class _GossipStreamProtocol(asyncio.Protocol):
-    """One request and its response over TCP: outgoing if `effect` is given, incoming otherwise."""
+    """The asyncio protocol of one gossip TCP connection, which carries one request and its response.
+
+    For an outgoing connection, `effect` is the gossip core's instruction to open it. For an incoming
+    connection, `effect` is None.
+    """
 
     def __init__(self, pool: Pool, effect: OpenStream | None) -> None:
         self.task: asyncio.Task[None] | None = None

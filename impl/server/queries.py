@@ -90,7 +90,11 @@ class QueryExecutor:
             timer.cancel()
 
     async def _verify_leadership_for_read(self, options: Options) -> None:
-        """Verify leadership as far as the consistency mode requires (Consul: rpc.go, consistentRead)."""
+        """Confirm that this server is still the leader before a read (Consul: rpc.go, consistentRead).
+
+        A "consistent" read always asks a quorum. A "default" read does so only if there is no valid lease. A
+        "stale" read needs no confirmation.
+        """
         match options.consistency:
             case "stale":
                 pass

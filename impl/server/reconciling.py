@@ -43,12 +43,14 @@ class ClusterView:
 def choose_configuration_change(
     configuration: Configuration, known: ClusterView, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
-    """Return the next promotion or removal of a server, or None if none is needed or each would lose the
-    quorum.
+    """Return the next promotion or removal of a server, or None if there is nothing to do.
 
-    `known` is the leader's view of the servers' health. `cleans_up` enables the automatic removal of dead
-    servers, which does not reduce the number of voters below `voters_min`. Dead servers that block the
-    removal of a leaving server are removed regardless of both settings (rule 1).
+    `known` is the leader's view of the servers' health. A change is skipped if it would leave the cluster
+    without a responsive quorum.
+
+    With `cleans_up`, dead servers are removed automatically, as long as `voters_min` voters remain. A dead
+    server that blocks the removal of a leaving server is removed regardless of `cleans_up` and `voters_min`
+    (rule 1 of this module).
     """
 
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first

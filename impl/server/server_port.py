@@ -103,8 +103,11 @@ class ServerPort:
             connection.log_and_abort(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
 
     def _has_server_rights(self, connection: _Connection) -> bool:
-        """Return whether the peer may use Raft and the bootstrap. A client agent's certificate is not
-        enough."""
+        """Return whether the peer may send Raft messages and bootstrap requests.
+
+        If TLS is required and server host names are verified, the peer needs a server's certificate; a client
+        agent's is not enough. Otherwise every peer may.
+        """
         if not (self.tls().is_rpc_tls_required and self.tls().verifies_server_hostname):
             return True
         session = connection.session
@@ -143,7 +146,11 @@ class ServerPort:
 
 
 def _can_recovery_explain_term_jump(term: int, own_term: int) -> bool:
-    """Return whether `peers.json` recoveries can explain why `term` is so far ahead of `own_term`."""
+    """Return whether a peer's very high `term` could be the result of manual recoveries (`peers.json`).
+
+    Each recovery moves a server to a new range of terms, far above the previous range. `own_term` is this
+    server's term.
+    """
     far = count_recoveries(term) - count_recoveries(own_term)
     return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
 

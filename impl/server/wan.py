@@ -53,7 +53,11 @@ class WanPool:
         cluster: Callable[[], str],
         changed: Callable[[], None],
     ) -> None:
-        """Set up the pool. `lan_members` returns the LAN members, and `cluster` the cluster id or ""."""
+        """Set up the WAN pool on `port`, without opening its sockets.
+
+        `lan_members()` returns the members of the LAN pool. `cluster()` returns this cluster's id, or "" if
+        it has none yet.
+        """
         self._config = config
         self._ports = ports
         self._port = port
@@ -215,9 +219,10 @@ class WanPool:
             await self._wait_for_flood_join_wakeup(pause_ns if failed else FLOOD_INTERVAL_NS)
 
     def _log_datacenter_name_conflicts(self) -> None:
-        """Log an error for each member that has this datacenter's name but another cluster's id.
+        """Log an error for each WAN member from another cluster that uses the same datacenter name as this
+        one.
 
-        Such a member can have joined before this cluster had an id to compare.
+        Such members are normally rejected, but one may have joined before this cluster had an id.
         """
         for member in self.members():
             datacenter, cluster = member.tags.get("dc"), member.tags.get("cluster")

@@ -110,7 +110,10 @@ class _SettingsReader:
         return value
 
     def get_size(self, key: str, default: int) -> int:
-        """Return a size limit for data that is replicated. It must fit into a message between servers."""
+        """Return a setting that limits the size of replicated data, in bytes.
+
+        Raises BrokenConfig if the limit is negative, or is more than one server can send to another.
+        """
         value: int = self.get(key, default)
         if not 0 <= value <= REPLICATED_BYTES_MAX:
             why = f"is not between 0 and {REPLICATED_BYTES_MAX}, which one server can send to another"
@@ -149,7 +152,11 @@ class _SettingsReader:
         return default
 
     def get_join_addresses(self, key: str, default_port: int) -> tuple[str, ...]:
-        """Return the addresses of other agents as written, with templates expanded."""
+        """Return a setting that lists the addresses of other agents to join.
+
+        Address templates are expanded, but host names are not resolved. `default_port` is used only to
+        validate the addresses, and is not added to them.
+        """
         values: list[str] = []
         try:
             for text in filter(None, self.get_text_list(key)):
@@ -407,7 +414,10 @@ def _read_datacenter(read: _SettingsReader) -> str:
 
 
 def _read_gossip_key(read: _SettingsReader) -> str:
-    """Return the validated base64 key of `encrypt`. The error message does not reveal it."""
+    """Return the gossip encryption key from the `encrypt` setting, in base64, or "" if there is none.
+
+    Raises BrokenConfig if the key is invalid. The error message does not reveal the key.
+    """
     key = read.get_text("encrypt")
     try:
         if not key or len(b64decode(key, validate=True)) in (16, 24, 32):

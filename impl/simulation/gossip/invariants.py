@@ -90,7 +90,8 @@ class _ReportedMemberState:
 
 @dataclass(slots=True, eq=False)
 class _ProbeCounts:
-    """The probe counters of one agent since its last start."""
+    """A record of how many probes an agent has sent since it started, and of when it last probed each
+    member."""
 
     count: int = 0
     members_max: int = 0
@@ -154,10 +155,10 @@ class GossipInvariants:
             )
 
     def check_suspicion_deadline(self, core: Gossip, name: str) -> None:
-        """Check that the timer of an agent's suspicion of the member `name` is no later than Lifeguard's
-        formula allows for the number of confirmations so far.
+        """Check that the agent `core` will not wait too long before it declares the suspect `name` dead.
 
-        This is the invariant Suspicions End. Call it after the agent has handled a suspect update.
+        Lifeguard's formula gives the limit, from the number of confirmations so far. This is the invariant
+        Suspicions End. Call it after the agent has handled a suspect update.
         """
         pending, node = core._suspicion_timers.get(name), core._table.get(name)
         if pending is None or node is None:
@@ -186,8 +187,11 @@ class GossipInvariants:
             )
 
     def check_all_member_incarnations(self, core: Gossip) -> None:
-        """Check, for each member that an agent knows, that the known incarnation has not decreased and is
-        not higher than the member itself has ever had."""
+        """Check the incarnation number that the agent `core` has recorded for each member.
+
+        The number must not have decreased, and must not exceed the highest one that the member itself has
+        used.
+        """
         beliefs = self._beliefs[core.name]
         for member in core.members():
             belief = beliefs.get(member.name)

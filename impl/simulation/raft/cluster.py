@@ -156,7 +156,10 @@ class Cluster:
         self.faults = setting.faults
 
     def _bootstrap(self, members: Configuration) -> None:
-        """Start all servers, and sync the members' first configuration before any fault can occur."""
+        """Start all servers, and give those in `members` that configuration as their first log entry.
+
+        Then advance time until the entry is on their disks, so that no fault can occur before that.
+        """
         for server in self.servers.values():
             core = self.start(server)
             if members.get(server.id) is not None:

@@ -116,17 +116,19 @@ FOCUSES: tuple[Focus, ...] = ("elections", "commits", "snapshots", "members", "l
 
 
 def draw_swarm_setting(random: Random, focus: Focus | None = None) -> SimulationParameters:
-    """Draw a setting in which each kind of fault is independently off, rare or common (swarm testing).
+    """Return random run parameters, in which each kind of fault is off, rare or common (swarm testing).
 
-    Faults related to `focus` are more likely to be on. The rates suit `FAST_CONFIG` and runs of about two
-    seconds.
+    Each kind is drawn independently. `focus` names a part of Raft, such as "elections", and the faults that
+    stress that part are more likely to be on. The rates suit `FAST_CONFIG` and runs of about two seconds.
     """
     focus = focus or random.choice(FOCUSES)
     votes, logs, snapshots, members, leases = (focus == each for each in FOCUSES)
 
     def draw_rate_or_zero(*values: float, common: bool = False) -> float:
-        """Return one of `values` at random if the fault is drawn to be on, and 0 otherwise. It is on with
-        probability 0.8 if `common`, and 0.25 if not."""
+        """Draw the rate of one kind of fault: either one of `values`, or 0, which turns the fault off.
+
+        The probability of 0 is 0.2 if `common`, and 0.75 otherwise.
+        """
         return random.choice(values) if random.random() < (0.8 if common else 0.25) else 0
 
     def draw_interval_ns(*milliseconds: int, common: bool = False) -> int:

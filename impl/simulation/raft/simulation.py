@@ -159,7 +159,12 @@ class Simulation(Cluster):
             self._propose_membership_change(server, core, random)
 
     def _crash_or_isolate_leader(self, server: SimulatedServer, life: int) -> None:
-        """Cut a leader's power, its outgoing links, or all its links."""
+        """Inject a random fault into the leader `server`: crash it, cut its outgoing links, or cut all links
+        to and from it.
+
+        `life` is the server's boot count when the fault was scheduled. Do nothing if the server has crashed
+        since then, or is no longer the leader.
+        """
         if server.core is None or server.life != life or server.core.role is not Role.LEADER:
             return
         self.reached["leaders deposed"] += 1
@@ -208,8 +213,8 @@ class Simulation(Cluster):
     def _inject_random_partition(self, random: Random) -> None:
         """Replace the current network partition with a random one.
 
-        The new partition splits the cluster in two, cuts random links, or cuts all links to or all links from
-        the leader.
+        There are three kinds: a split of the cluster into two groups, a cut of random links, and a one-way
+        cut of all the leader's links (either incoming or outgoing).
         """
         names = list(self.servers)
         self.reached["partitions"] += 1
