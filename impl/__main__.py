@@ -26,7 +26,8 @@ def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -
 
 
 def program(arguments: Sequence[str]) -> AgentRunner:
-    """Return the agent program for a simulator to run; see `impl.program`."""
+    """Return the `AgentRunner` for the command line `arguments`. The simulator calls this instead of starting
+    a process."""
     from splitbrain.impl.program import program as agent_program  # Only an agent needs it.
 
     return agent_program(arguments)

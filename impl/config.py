@@ -252,9 +252,10 @@ class AgentConfig:
     dev: bool = False
 
     def merge_reloadable_settings(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
-        """Return a copy of this configuration that takes its reloadable settings from `written`.
+        """Merge a newly read configuration, `written`, into a copy of the running one.
 
-        Also returns the keys that differ in `written` but take effect only after a restart.
+        Only the settings that can change at run time are taken over. Returns the copy, and the keys of the
+        other changed settings, which need a restart.
         """
         taken = replace(self, **{name: getattr(written, name) for name in RELOADED})
         tokens = replace(written.acl.tokens, initial_management=self.acl.tokens.initial_management)

@@ -43,7 +43,8 @@ def list_bugs() -> dict[str, Any]:
 
 
 def describe(part: type) -> str:
-    """Return a bug's description: the first paragraph of its docstring, without the number."""
+    """Return the description of the bug class `part`: the first paragraph of its docstring, without the
+    prefix "Bug N."."""
     words = " ".join((part.__doc__ or "").split("\n\n")[0].split())
     return re.sub(r"^Bug [0-9]+\. ", "", words)
 

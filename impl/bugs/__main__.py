@@ -12,7 +12,11 @@ from splitbrain.impl.program import program as agent_program
 
 
 def program(arguments: Sequence[str]) -> AgentRunner:
-    """Return the agent with the bug `arguments[0]`, for the simulator (`harness.worlds.sim.programs`)."""
+    """Return an `AgentRunner` for an agent with a known bug. The simulator calls this instead of starting a
+    process (`harness.worlds.sim.programs`).
+
+    The first argument is the bug's name, and the rest is the agent's command line.
+    """
     return agent_program(list(arguments[1:]), bugs.make_agent_factory(arguments[0]))
 
 

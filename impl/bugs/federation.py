@@ -72,7 +72,8 @@ class KeepsTheDeadInFront(Agent):
 
 
 class OvershootsItsPlace(Gossip):
-    """Each probe moves an agent's coordinate by four times its error."""
+    """Each probe overcorrects an agent's network coordinate, by up to four times the error of the predicted
+    round-trip time."""
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)

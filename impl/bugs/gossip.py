@@ -33,7 +33,8 @@ class RefutesFromItsOwnIncarnation(Gossip):
 
 
 class ForgetsLaterDeaths(Gossip):
-    """Bug 64. The higher incarnation of a dead member is not recorded, so older messages revive it."""
+    """Bug 64. A dead update for a member that is already dead is ignored, even if its incarnation is higher.
+    An older alive update can then revive the member."""
 
     def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)

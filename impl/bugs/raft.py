@@ -47,8 +47,8 @@ class RepliesToVotesBeforeSync(Raft):
 
 
 class ForgetsVotes(Raft):
-    """Bug 2. The term is persisted, but the vote is not. (The quiet period after a restart is also removed,
-    since it would nearly hide the bug.)"""
+    """Bug 2. The term is persisted, but the vote is not. (The server also votes right after a restart.
+    Normally it waits first, which would nearly hide the bug.)"""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -171,8 +171,8 @@ class AcknowledgesBeforeSync(Raft):
 
 
 class RefusesBeforeSync(Raft):
-    """A follower refuses entries before the term that came with them is on disk (breaks the lease of thesis
-    section 6.4.1)."""
+    """A follower sends its rejection of AppendEntries before it has saved the request's term to disk (breaks
+    the leader lease of the Raft thesis, section 6.4.1)."""
 
     def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, AppendReply) and message.rejected:
@@ -262,7 +262,7 @@ class OmitsMembershipFromSnapshots(Raft):
 
 
 class ChangesMembersAtOnce(Raft):
-    """Bug 37. Members are changed before an entry of the leader's own term is committed."""
+    """Bug 37. A new leader accepts a membership change before it has committed an entry of its own term."""
 
     def _check_may_change_configuration(self) -> None:
         if self._configurations.latest_index > self.commit_index:
@@ -304,8 +304,8 @@ class AcceptsWritesWhileHandingOver(Raft):
 
 
 class KeepsLeaseWhileHandingOver(Raft):
-    """Bug 50. A leader serves lease reads during a leadership transfer, when voters do not wait for the lease
-    to expire."""
+    """Bug 50. A leader keeps serving lease reads during a leadership transfer. That is unsafe, because voters
+    then elect the successor without waiting for the lease to expire."""
 
     def is_lease_valid(self, now_ns: int) -> bool:
         target, self.transfer_target = self.transfer_target, None

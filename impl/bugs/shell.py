@@ -61,8 +61,9 @@ class _WallClockDriver(Driver):
 
 
 class GoesByTheWall(Agent):
-    """Raft uses the wall clock. This is safe unless a wall clock jumps or runs at half the speed of another,
-    which is the lease's margin. (Only the wall clock can be slowed on a real machine.)"""
+    """Raft uses the wall clock instead of the monotonic clock. This is unsafe if a wall clock jumps, or runs
+    at half the speed of another, which uses up the lease's safety margin. (Only the wall clock can be slowed
+    on a real machine.)"""
 
     core: type[Raft] = Raft
 
@@ -71,13 +72,14 @@ class GoesByTheWall(Agent):
 
 
 class LeasesWithoutMarginByTheWall(GoesByTheWall):
-    """Bug 48. The lease has no margin for a leader whose clock is slower than the others'."""
+    """Bug 48. Raft uses the wall clock, and the lease has no safety margin for a leader whose clock is
+    slow."""
 
     core = LeasesWithoutMargin
 
 
 class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
-    """Bug 44. The leader confirms a read without a quorum round."""
+    """Bug 44. Raft uses the wall clock, and the leader confirms a read without hearing from a quorum."""
 
     core = ReadsWithoutQuorumRound
 
@@ -302,8 +304,8 @@ class RenamesBeforeSyncing(_AgentWithFaultyDisk):
 
 
 class ForgetsFolders(Agent):
-    """Bug 81. A directory is not synced after a rename. (Renames are normally rare, so here every write uses
-    one.)"""
+    """Bug 81. A directory is not synced after a rename. (Renames are normally rare. To expose the bug, every
+    write to the log starts a new segment file, which takes a rename.)"""
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
         from splitbrain.impl import real_ports  # The simulator does not use this module.

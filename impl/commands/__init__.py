@@ -31,7 +31,10 @@ from splitbrain.impl.commands._base import (
 
 
 def load_commands(word: str = "") -> dict[str, Command]:
-    """Import the commands and return them by name. With `word`, such as "acl", load only that group."""
+    """Import the CLI's commands and return them by name.
+
+    If `word` is given, such as "acl", load only the commands whose name starts with that word.
+    """
     stem = word.replace("-", "_")
     modules = (one.name for one in pkgutil.iter_modules(__path__) if not one.name.startswith("_"))
     found: Iterable[Command] = (

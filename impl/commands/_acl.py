@@ -113,9 +113,10 @@ def read_text_argument(source: str) -> str:
 def parse_policy_or_role_flags(
     client: Client, kind: str, given: Arguments, prefix: str = ""
 ) -> list[AclObject]:
-    """Return references to the policies or roles that flags such as `-policy-id` and `-role-name` select.
+    """Return the policies or roles that the command line names, each as `{"ID": ...}` or `{"Name": ...}`.
 
-    `kind` is "policy" or "role". Raises CommandFailed for an unknown id.
+    `kind` is "policy" or "role". The flags read are `-<prefix><kind>-id` and `-<prefix><kind>-name`, such as
+    `-append-policy-id`. Raises CommandFailed for an unknown id.
     """
     links = [{"Name": name} for name in given[f"{prefix}{kind}-name"]]
     for part in given[f"{prefix}{kind}-id"]:
@@ -151,8 +152,10 @@ def parse_node_identities(texts: Sequence[str]) -> list[AclObject]:
 def define_id_and_name_flags(
     kind: str, prefix: str = "", about: str = "may be given several times"
 ) -> tuple[Flag, Flag]:
-    """Define the pair of flags that select a policy or role by id or by name, such as `-policy-id` and
-    `-policy-name`."""
+    """Return the definitions of the flags `-<prefix><kind>-id` and `-<prefix><kind>-name`.
+
+    `kind` is "policy" or "role". `about` is appended to the help text of both flags.
+    """
     return (
         Flag(f"{prefix}{kind}-id", f"Id of a {kind}, or a prefix of it: {about}.", (), "id"),
         Flag(f"{prefix}{kind}-name", f"Name of a {kind}: {about}.", (), "name"),

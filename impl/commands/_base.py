@@ -156,7 +156,7 @@ class Command:
 
 
 def print_line(text: str | bytes) -> None:
-    """Write a line to standard output, and flush it for readers of a stream."""
+    """Write a line to standard output, and flush it so that a program reading from a pipe sees it at once."""
     encoded = text.encode(errors="surrogateescape") if isinstance(text, str) else text
     sys.stdout.flush()
     sys.stdout.buffer.write(encoded + b"\n")

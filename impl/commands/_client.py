@@ -209,9 +209,10 @@ class _Connection(http.client.HTTPConnection):
 
 
 def _read_acl_token(given: Arguments) -> str:
-    """Return the ACL token. Flags override the environment, and in each a token file overrides a token.
+    """Return the ACL token, or "" if none is set.
 
-    Raises CommandFailed if the token file cannot be read.
+    The first source that has a token wins: `-token-file`, `-token`, CONSUL_HTTP_TOKEN_FILE,
+    CONSUL_HTTP_TOKEN. Raises CommandFailed if a token file cannot be read.
     """
     environment = os.environ
     for file, token in (

@@ -31,8 +31,10 @@ from splitbrain.impl.telemetry import logs
 
 
 def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
-    """Run an agent until it stops, and return the exit code. A test may pass `make` to build a broken
-    agent."""
+    """Run an agent until it stops, and return the exit code.
+
+    `make` creates the agent. Tests pass a factory of agents with a known bug.
+    """
     if HELP & set(arguments):
         print_line(format_usage())
         return OK

@@ -52,7 +52,11 @@ def _run_keyring_command(given: Arguments) -> None:
 
 
 def _format_keyring(ring: Mapping[str, Any], which: str) -> str:
-    """Format one pool's keys, each with the number of members that have it."""
+    """Format the encryption keys of one gossip pool, each with the number of members that have it.
+
+    `ring` is the pool's JSON from the keyring endpoint. `which` is the field to list: "Keys" or
+    "PrimaryKeys".
+    """
     lines = ["", "WAN:" if ring["WAN"] else f"{ring['Datacenter']} (LAN):"]
     lines += [f"  ===> {name}: {message}" for name, message in ring.get("Messages", {}).items()]
     lines += [f"  {key} [{count}/{ring['NumNodes']}]" for key, count in ring[which].items()]

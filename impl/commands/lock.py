@@ -38,7 +38,10 @@ COMMAND_FAILED = 2
 
 
 class Lock:
-    """A distributed lock or semaphore: a session that tries to lock any one of the given keys."""
+    """A distributed lock or semaphore, held by locking any one of `keys` with a session.
+
+    With one key it is a lock. With n keys it is a semaphore for n holders.
+    """
 
     def __init__(self, client: Client, keys: Sequence[str], name: str) -> None:
         """Create the session. Raises ErrorResponse or NoResponse."""

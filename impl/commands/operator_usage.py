@@ -39,10 +39,10 @@ def _print_service_usage(given: Arguments) -> None:
 def _print_table(
     title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool
 ) -> None:
-    """Print a table under a title.
+    """Print a table of service usage under a title.
 
-    The first column is the datacenter. It is printed only if `everywhere` is true, which also adds a row of
-    totals.
+    The first column of `rows` is the datacenter. If `everywhere` is true, the table covers all datacenters
+    and ends with a row of totals. Otherwise the first column is left out.
     """
     shown = [columns, *rows]
     if everywhere:

@@ -109,8 +109,11 @@ def _inspect_snapshot(given: Arguments) -> None:
 
 
 def _summarize_snapshot_state(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
-    """Sum up a state's rows by table, and its keys by prefix. Raises CommandFailed if the state is
-    corrupt."""
+    """Return the total size and row count of each table in a snapshot's `state`.
+
+    If `depth` is not 0, also total the KV keys that start with `prefix`, grouped by their first `depth` path
+    segments. Raises CommandFailed if the state is corrupt.
+    """
     from splitbrain.impl.features import TABLES, kv  # Imported here, because no other command needs them.
     from splitbrain.impl.state import GarbledSnapshot
     from splitbrain.impl.state.machine import read_snapshot

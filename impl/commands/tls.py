@@ -91,8 +91,10 @@ def _find_unused_file_stem(prefix: str) -> str:
 
 
 def _write_new_file(path: Path, data: bytes, mode: int) -> None:
-    """Create a new file with `mode`, so that a key is never readable by others. Refuses to overwrite a
-    file."""
+    """Write `data` to a new file. Raises CommandFailed if the file exists or cannot be written.
+
+    The file has the permissions `mode` from its creation, so other users can never read a private key.
+    """
     try:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
             file.write(data)

@@ -54,8 +54,10 @@ def _run_watch_command(given: Arguments) -> int:
 
 
 def _send_blocking_query(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
-    """Send one blocking query, and return its index and body. A missing key has an index and an empty
-    body."""
+    """Send one blocking query, and return the response's X-Consul-Index and body.
+
+    A 404 response that has an index, as for a missing key, is not an error. Its body is returned as empty.
+    """
     try:
         answer = client.send("GET", path, timeout=WAIT_SECONDS * 1.2, **query)
     except ErrorResponse as error:

@@ -119,7 +119,10 @@ class NoSuchName(Exception):
 async def respond(
     agent: Agent, source: random.Random, wire: bytes, *, client: str, stream: bool
 ) -> bytes | None:
-    """Return the response to a DNS message from `client`, or None to ignore it. `stream` is true for TCP."""
+    """Return the encoded response to the DNS message `wire`, or None if the message should be ignored.
+
+    `client` is the sender's address, `stream` is true for TCP, and `source` supplies randomness.
+    """
     try:
         query = dns.message.from_wire(wire, ignore_trailing=True)
     except dns.exception.DNSException:
@@ -175,10 +178,11 @@ def _encode_response_within_limit(
     *,
     enable_truncate: bool,
 ) -> bytes:
-    """Encode the response with as many answers as fit into `room` bytes, up to `count_max`.
+    """Encode `response` with as many of the answers in `found` as fit into `room` bytes, up to `count_max`.
 
-    Any subset of the answers is a valid response. So, as in Consul, omitting some sets the TC flag only with
-    `enable_truncate`. Omitting all of them always sets it, because the client must then use TCP.
+    If only some answers fit, the response is still usable. So, as in Consul, its TC (truncated) flag is set
+    only if `enable_truncate` is true. If no answer fits, the flag is always set, because the client must
+    retry over TCP.
     """
     count = min(len(found), count_max, room // RECORD_BYTES_MIN)
     while True:
@@ -223,8 +227,11 @@ class _DnsLookup:
         self._datacenter = agent.config.datacenter
 
     def _find_matching_domain(self, name: Name) -> Name:
-        """Return the configured domain that `name` belongs to: `alt_domain` if only that matches, else
-        `domain`."""
+        """Return the configured domain that `name` belongs to.
+
+        This is the primary domain, unless `name` is under the alternative domain (the setting `alt_domain`)
+        and not under the primary one.
+        """
         domain = dns.name.from_text(self._config.domain)
         if self._config.alt_domain and not name.is_subdomain(domain):
             other = dns.name.from_text(self._config.alt_domain)
@@ -294,8 +301,10 @@ class _DnsLookup:
             self._datacenter = datacenter[0]
 
     async def _run_stale_query(self, query: Query[Result] | ServerRequest[Result]) -> Result:
-        """Run a stale query, so that names resolve without a leader. Raises NoSuchName for an unknown
-        datacenter."""
+        """Run `query` in the "stale" consistency mode, so that names resolve even if there is no leader.
+
+        Raises NoSuchName for an unknown datacenter.
+        """
         elsewhere = "" if self._datacenter == self._agent.config.datacenter else self._datacenter
         try:
             options = Options(elsewhere, "stale", token=self._agent.tokens.default)
@@ -361,7 +370,10 @@ class _DnsLookup:
         return states <= {catalog.PASSING} if self._config.only_passing else catalog.CRITICAL not in states
 
     def _make_srv_record(self, instance: ServiceInstance, ttl: int) -> AnswerRecords | None:
-        """Return an instance's SRV record with its target's address, or None if it has no valid target."""
+        """Return the SRV record of a service instance, or None if no valid host name can be made for it.
+
+        If the instance has an IP address, the result also has the A or AAAA record of that host name.
+        """
         service, address = instance.service, _get_instance_address(instance)
         ip = _parse_ip(address)
         if ip is None:
@@ -455,7 +467,10 @@ def _parse_service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
 
 
 def _parse_prepared_query_name(labels: Sequence[str]) -> str:
-    """Parse a prepared query's name, which may have dots or the form `_geo._tcp` (RFC 2782)."""
+    """Return the name of the prepared query that the labels of a DNS name give.
+
+    `geo.db` gives "geo.db", and `_geo._tcp` (RFC 2782) gives "geo".
+    """
     if len(labels) > 1 and labels[0].startswith("_") and labels[-1].startswith("_"):
         return ".".join(labels[:-1])[1:]
     return ".".join(labels)

@@ -83,9 +83,9 @@ async def _join_cluster(exchange: Exchange) -> Response:
 
 
 async def _reload_config(exchange: Exchange) -> Response:
-    """Reload the configuration, and wait briefly for the catalog sync.
+    """Reload the configuration, and wait briefly for changed services and checks to reach the catalog.
 
-    Unlike Consul's, the response lists the keys that need a restart.
+    The response lists the changed settings that need a restart. Consul's response has no such list.
     """
     waiting = await exchange.agent.reload()
     await exchange.agent.local.wait_for_sync()

@@ -52,9 +52,10 @@ def get_cluster(store: Store) -> ClusterSettings:
 
 
 class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
-    """A command that gives the cluster an id if it has none. With `anew`, it replaces an existing id.
+    """A command that gives the cluster an id if it has none.
 
-    A server that never receives the replacement keeps the old id, and then counts as part of another cluster.
+    If the field `anew` is true, an existing id is replaced too. A server that never applies this command
+    keeps the old id, and then counts as part of another cluster.
     """
 
     id: str
@@ -72,7 +73,11 @@ class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
 
 
 class ConfigureAutopilot(Command[bool], frozen=True, tag="autopilot"):
-    """A command that sets the autopilot configuration. With `modify_index`, it is a compare-and-set."""
+    """A command that sets the autopilot configuration, and returns whether it did.
+
+    If the field `modify_index` is set, it must equal the index of the configuration's last change
+    (compare-and-set).
+    """
 
     autopilot: AutopilotConfig
     modify_index: Unsigned | None = None

@@ -103,11 +103,10 @@ class EventBuffer:
     async def wait_for_change(
         self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
     ) -> None:
-        """Wait until the `compute_event_list_index` of the matching events differs from `index`, for at most
-        `timeout_ns`.
+        """Wait until the list of matching events changes, for at most `timeout_ns`.
 
-        An event matches if it has the given `name` (any, if that is empty), and `visible` returns true for
-        its name.
+        `index` identifies the list that the caller last saw; see `compute_event_list_index`. An event matches
+        if it has the given `name` and `visible(event.name)` is true. An empty `name` stands for any name.
         """
         try:
             async with asyncio.timeout(timeout_ns / 1e9):

@@ -33,14 +33,15 @@ class LeaderContext(Protocol):
 
     @property
     def session_renewals(self) -> dict[str, int]:
-        """When each session with a TTL was last renewed, by id. It is not replicated
-        (`Driver.session_renewals`)."""
+        """The time of the last renewal of each session with a TTL, by session id.
+
+        These times are kept only in the leader's memory, and are not replicated.
+        """
         ...
 
     @property
     def pending_coordinates(self) -> dict[str, NodeCoordinate]:
-        """The coordinate updates that are waiting to be replicated, by node name
-        (`Driver.pending_coordinates`)."""
+        """The network coordinates that the leader has received but not yet replicated, by node name."""
         ...
 
     def members(self) -> Sequence[Member]:

@@ -32,7 +32,12 @@ MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
 
 
 def find_inconsistency(rows: Rows) -> str:
-    """Return a description of the first inconsistency among `rows`, or "" if there is none."""
+    """Check that the state's tables agree with each other. Describe the first problem, or return "" if there
+    is none.
+
+    `rows` has the rows of each table. A problem is a reference to a missing node or service, or a missing
+    entry in a secondary index.
+    """
 
     def get_table_rows(schema: Schema[Any]) -> Mapping[str, Any]:
         return rows.get(schema.name, {})

@@ -124,7 +124,10 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
 
 
 def _format_errors(rings: list[PoolKeyringResult]) -> str:
-    """Format the pools' errors as Consul does (go-multierror), or return "" if there are none."""
+    """Join the errors that the gossip pools reported into one message, or return "" if there are none.
+
+    The format is Consul's, which comes from the Go library go-multierror.
+    """
     errors = []
     for ring in rings:
         if ring.error:

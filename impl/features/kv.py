@@ -94,8 +94,8 @@ TOMBSTONES = Schema("tombstones", Tombstone, attrgetter("key"), watched=False)
 def get(store: Store, key: str) -> tuple[int, Pair | None]:
     """Look up `key`, and return (index, pair). The pair is None if the key does not exist.
 
-    The index is for blocking queries. It is that of the key's last change or, for a missing key, of the
-    table's.
+    The index is for blocking queries. It is the log index of the key's last change. For a missing key, it is
+    the log index of the last change to any key.
     """
     pairs = store[PAIRS]
     pair = pairs.get(key)
@@ -103,7 +103,8 @@ def get(store: Store, key: str) -> tuple[int, Pair | None]:
 
 
 def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
-    """Return the query index and the pairs whose keys start with `prefix`, sorted."""
+    """Return (index, pairs): the index for blocking queries, and the sorted pairs whose keys start with
+    `prefix`."""
     pairs = store[PAIRS].list_rows_with_prefix(prefix)
     if not prefix:
         return store[PAIRS].index, pairs
@@ -113,9 +114,10 @@ def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
 
 
 def list_keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list[str]]:
-    """Return the query index and the keys that start with `prefix`, sorted.
+    """Return (index, keys): the index for blocking queries, and the sorted keys that start with `prefix`.
 
-    With a separator, the keys are truncated as in `truncate_keys_at_separator`.
+    With a `separator`, each key is cut after the first separator that follows the prefix, and duplicates are
+    dropped. For example, with the prefix "a/" and the separator "/", "a/b/c" becomes "a/b/".
     """
     if not prefix:
         return store[PAIRS].index, truncate_keys_at_separator(store[PAIRS].keys(), prefix, separator)
@@ -330,7 +332,8 @@ sessions.INVALIDATED_HOOKS.append(_release_session_keys)
 
 
 class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
-    """A command that removes the tombstones up to `index`. Always returns True."""
+    """A command that removes the tombstones of keys that were deleted at or before the log index `index`.
+    Always returns True."""
 
     index: Unsigned
 

@@ -62,7 +62,8 @@ def _validate_config_entry_kind(kind: str, status: int) -> None:
 
 
 class RootCertificate(msgspec.Struct, frozen=True):
-    """The Connect CA's root certificate: the only row of `ROOTS`."""
+    """The root certificate of the service mesh's certificate authority (Consul Connect). A cluster stores at
+    most one."""
 
     trust_domain: str
     pem: str

@@ -26,8 +26,10 @@ PLACES = Schema("coordinates", NodeCoordinate, lambda place: place.node.lower())
 
 
 def compute_distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
-    """Return the distance in seconds from `near` to each node, or an empty list if `near` has no
-    coordinate."""
+    """Return the estimated round-trip time in seconds from the node `near` to each of `nodes`.
+
+    The list is empty if `near` has no network coordinate.
+    """
     here = store[PLACES].get(near.lower())
     if here is None:
         return []

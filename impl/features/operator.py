@@ -42,7 +42,8 @@ class RaftPeer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
 
 
 def list_peers(server: ServerContext) -> list[RaftPeer]:
-    """Return the Raft peers as the leader `server` sees them."""
+    """Return the servers in the Raft configuration, with their replication progress. `server` must be the
+    leader."""
     core, names = server.core, server.get_server_names()
     peers = []
     for one in core.configuration.servers:

@@ -281,8 +281,9 @@ def add_service_and_check_definitions(
 def _add_definition_name_to_errors(key: str, number: int, given: Any) -> Iterator[None]:
     """Re-raise a validation error as a ValueError that says which service or check definition is invalid.
 
-    The message has the configuration `key`, and the name in the definition `given` or else its position,
-    `number`.
+    `given` is the definition, and `key` is the configuration key that holds it. The message starts with the
+    key and the definition's name, as in "services: web: ...". A definition without a name is identified by
+    its position, `number`.
     """
     try:
         yield
@@ -542,10 +543,10 @@ async def _get_service_health_by_name(exchange: Exchange) -> Response:
 
 
 def _make_health_response(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
-    """Build the response of a health endpoint, with the HTTP status `code`, which is all that load balancers
-    use.
+    """Build the response of a health endpoint.
 
-    The body is `shown` as JSON, or `reason` if the client asked for plain text.
+    `code` is the HTTP status; load balancers look at nothing else. The body is `shown` as JSON, or `reason`
+    if the client asked for plain text.
     """
     accepted = any(name == b"accept" and value.startswith(b"text/plain") for name, value in exchange.headers)
     why = (b"x-consul-reason", reason.encode())

@@ -66,8 +66,10 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LockDelay(msgspec.Struct, frozen=True, array_like=True):
-    """The row that marks a key as temporarily unlockable, after the session that held its lock was
-    invalidated."""
+    """A row that keeps a key from being locked for a while.
+
+    It is created when the session that holds the key's lock is invalidated.
+    """
 
     key: str
     delay_ns: Unsigned

@@ -156,7 +156,11 @@ class _DecodedSnapshotState:
 
 
 class Restore(IncrementalCommand[str], frozen=True, tag="restore-snapshot"):
-    """A command that replaces the state with the staged parts. Returns an error message, or ""."""
+    """A command that replaces the replicated state with an uploaded snapshot. Returns an error message, or
+    "".
+
+    The snapshot's pieces must have been stored beforehand by `StageRestorePart` commands.
+    """
 
     restore: str
     parts: int
@@ -247,9 +251,11 @@ def _preserve_lock_safety_after_restore(
 ) -> None:
     """Adjust a newly restored state so that locks stay safe.
 
-    `held` has the locks from before the restore, each with its session's lock delay. Start that delay for
-    each lock that its session no longer holds. `lock_indexes` has the keys' LockIndex values from before the
-    restore. Raise any restored LockIndex that is lower to the old value.
+    `held` lists the locks from before the restore, each with its session's lock delay. If the restore took a
+    lock from its session, that delay starts now.
+
+    `lock_indexes` has each key's LockIndex from before the restore. If the restore lowered a LockIndex, it is
+    set back to that value.
     """
     for lock, delay_ns in held:
         pair = store[kv.PAIRS].get(lock.key)

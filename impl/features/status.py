@@ -13,7 +13,7 @@ from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
 class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
-    """A request for the leader's server address as "ip:port". The result is "" if no leader is known."""
+    """A request for the leader's RPC address as "ip:port". The result is "" if no leader is known."""
 
     async def execute(self, server: ServerContext) -> str:
         leader = server.core.leader
@@ -22,7 +22,7 @@ class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
 
 
 class ListPeerAddresses(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):
-    """A request for the server addresses of the Raft peers."""
+    """A request for the RPC addresses of the Raft peers."""
 
     async def execute(self, server: ServerContext) -> list[str]:
         return [peer.address for peer in server.core.configuration.servers]

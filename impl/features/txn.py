@@ -238,7 +238,8 @@ def _acquire_or_release_lock(
 
 
 class _RowAccessors(NamedTuple):
-    """The functions that access one kind of catalog row."""
+    """The functions with which a transaction gets, puts, removes and describes one kind of catalog row:
+    nodes, services or checks."""
 
     get: Callable[[Store, Any], Any]
     put: Callable[[Store, int, Any], None]
@@ -367,7 +368,10 @@ class _CheckOperation(msgspec.Struct, frozen=True):
 
 
 class _OperationJson(msgspec.Struct, frozen=True):
-    """One element of a transaction's JSON array. Only the first field that is set is used."""
+    """One operation in a transaction's JSON array: on a key, a node, a service or a check.
+
+    If several fields are set, only the first is used.
+    """
 
     kv: _KVOperation | None = None
     node: _NodeOperation | None = None

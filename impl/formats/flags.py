@@ -12,7 +12,10 @@ _SWITCH_VALUES = {"true": True, "t": True, "1": True, "false": False, "f": False
 
 
 class UnknownFlag(Exception):
-    """The command has no flag `name`. `argument` is the flag as it was typed."""
+    """An error for a flag that the command does not have.
+
+    `name` is the flag's name, and `argument` is the whole argument as it was typed, such as `--foo=1`.
+    """
 
     def __init__(self, name: str, argument: str) -> None:
         super().__init__(argument)
@@ -21,7 +24,7 @@ class UnknownFlag(Exception):
 
 
 class MissingFlagValue(Exception):
-    """The flag `name` takes a value, but is the last argument."""
+    """An error for a flag that needs a value but is the last argument. `name` is the flag's name."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -34,7 +37,7 @@ def pop_flags(
     """Remove the leading flags from `arguments`, and yield (name, value text) for each.
 
     `names` lists all valid flags. `switches` lists the boolean flags, whose value defaults to "true". Raises
-    UnknownFlag or MissingValue.
+    UnknownFlag or MissingFlagValue.
     """
     while arguments and arguments[0].startswith("-") and arguments[0] != "-":
         argument = arguments.pop(0)

@@ -19,8 +19,10 @@ class _VersionField(msgspec.Struct):
 
 
 def format_newer_version_error(found: int, known: int) -> str:
-    """Return the error message for data whose format version, `found`, is newer than this release can
-    read."""
+    """Return the error message for data in a format that is too new.
+
+    `found` is the data's format version, and `known` is the newest one that this release can read.
+    """
     return f"format version {found} is newer, and this program knows version {known}: {USE_NEWER}"
 
 
@@ -30,10 +32,10 @@ def to_versioned_dict(content: msgspec.Struct, version: int) -> dict[str, Any]:
 
 
 def read_version(data: bytes | memoryview, decode: Callable[..., Any]) -> int:
-    """Return the `version` field of an encoded map, ignoring its other fields.
+    """Return the format version of `data`, an encoded map with a `version` field. Other fields are ignored.
 
-    Returns 1 if the data has no readable version. The decoder for version 1 then either accepts the data or
-    reports that it is damaged.
+    `decode` is the msgspec function that decodes `data`. Returns 1 if the data has no readable version. The
+    decoder for version 1 then either accepts the data or reports that it is damaged.
     """
     try:
         versioned: _VersionField = decode(data, type=_VersionField)

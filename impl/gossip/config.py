@@ -21,7 +21,8 @@ HOUR = 60 * MINUTE
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """Parameters of one gossip pool. The defaults are memberlist's for a LAN and Serf's."""
+    """The parameters of one gossip pool. The defaults come from Serf and from memberlist's LAN
+    configuration."""
 
     probe_interval_ns: int = 1 * SECOND
     """One member is probed per interval; the interval stretches with the awareness score (Lifeguard)."""

@@ -158,7 +158,11 @@ class Vivaldi:
         self, vector: tuple[float, ...], height: float, adjustment: float
     ) -> tuple[tuple[float, ...], float]:
         """Return `vector` and `height` moved slightly toward the origin, which keeps the coordinates from
-        drifting. The pull grows with the square of the distance from the origin, including `adjustment`."""
+        drifting.
+
+        The pull grows with the square of the distance from the origin. `adjustment` is the coordinate's
+        correction term, which is added to that distance.
+        """
         tuning, distance = self._tuning, hypot(*vector)
         if distance <= ZERO:
             return vector, height
@@ -195,8 +199,8 @@ class CoordinateCache:
     def encode_ack_payload(self) -> bytes:
         """Return this agent's coordinate, encoded as the payload of an ack.
 
-        Go's msgpack decoder refuses msgspec's encoding of bytes. A coordinate has no bytes field, so msgspec
-        can be used here.
+        It is encoded with msgspec. That is safe only because a coordinate has no field of type bytes: Go's
+        msgpack decoder refuses msgspec's encoding of such fields.
         """
         own = self.own_coordinate
         if self._payload_of is not own:

@@ -56,7 +56,8 @@ class CopyOnWriteDict(Generic[T]):
         return own
 
     def values(self) -> list[T]:
-        """Return the values in insertion order, starting with the shared names."""
+        """Return all values: first those whose keys are in the shared mapping, then the rest in insertion
+        order."""
         return list({**self._shared, **self._own}.values())
 
     def __setitem__(self, name: str, value: T) -> None:

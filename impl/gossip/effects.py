@@ -74,8 +74,10 @@ class UserEvent(msgspec.Struct, frozen=True):
 
 
 class Query(msgspec.Struct, frozen=True):
-    """A Serf query that this agent has received, possibly from itself. Each query is delivered once.
-    Respond with `Gossip.respond_to_query`."""
+    """A Serf query that this agent has received, which may be one that it sent itself.
+
+    Each query is delivered once. Respond with `Gossip.respond_to_query`.
+    """
 
     lamport_time: int
     id: int

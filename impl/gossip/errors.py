@@ -8,7 +8,7 @@ class MalformedMessage(Exception):
 
 
 class PayloadTooLarge(ValueError):
-    """Tags or a user event do not fit into the protocol's limit. Shorten them."""
+    """An agent's tags, a user event or a query exceed the protocol's size limit. Shorten them."""
 
 
 class InvalidName(ValueError):

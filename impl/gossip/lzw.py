@@ -20,9 +20,10 @@ _WIDTH_MAX = 12
 
 
 def decompress(data: bytes, size_max: int) -> bytes:
-    """Decompress `data`.
+    """Decompress the LZW stream `data`.
 
-    Raises `MalformedMessage` for an invalid code, a missing end, or over `size_max` bytes.
+    Raises `MalformedMessage` if a code is invalid, the end code is missing, or the output exceeds `size_max`
+    bytes.
     """
     output = bytearray()
     table: list[bytes] = []

@@ -166,13 +166,14 @@ class Memberlist(Swim):
                 assert_never(message)
 
     def on_stream_reply(self, token: int, message: wire.StreamMessage, now_ns: int) -> None:
-        """Handle the response on the stream of `OpenStream(token)`."""
+        """Handle the response to an outgoing TCP request. `token` is from the request's `OpenStream`
+        effect."""
         self._advance_clock(now_ns)
         stream = self._streams.pop(token)
         stream.done(stream.reply(message))
 
     def on_stream_failed(self, token: int, reason: str, now_ns: int) -> None:
-        """Record that the stream of `OpenStream(token)` ended without a response."""
+        """Handle an outgoing TCP request that got no response. `token` is from its `OpenStream` effect."""
         self._advance_clock(now_ns)
         self._streams.pop(token).done(reason or "no answer")
 
@@ -212,7 +213,8 @@ class Memberlist(Swim):
         return []
 
     def _encode_ack_payload(self) -> bytes:
-        """Return the payload that Serf adds to this node's acks."""
+        """Return the extra payload to send in this node's acks. It is empty here; Serf overrides this hook to
+        send its network coordinate."""
         return b""
 
     def _on_direct_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
@@ -379,11 +381,12 @@ class Memberlist(Swim):
         )
 
     def _declare_member_dead_if_replaced(self, update: wire.Alive | wire.NodeState) -> None:
-        """Declare the member named in a rejected alive `update` dead, if a new node has replaced that member.
+        """Declare a known member dead if `update` shows that a new node has replaced it.
 
-        It has been replaced if the update has the member's address but different metadata. The old record is
-        then obsolete, and may itself be why the update was rejected, for example when two nodes have swapped
-        disks. An update from another address says nothing about the known member.
+        `update` is an alive update that this node rejected. It shows a replacement if it has the member's
+        name and address but different metadata. The old record is then obsolete. It may even be the cause of
+        the rejection, for example when two nodes have swapped disks. An update from another address says
+        nothing about the known member.
         """
         name = update.node if isinstance(update, wire.Alive) else update.name
         known = self._table.get(name)
@@ -529,7 +532,11 @@ class Memberlist(Swim):
             self._warn(f"push/pull with {name} failed: {error}")
 
     def _start_push_pull(self, address: Address, join: bool, done: Callable[[str], None]) -> None:
-        """Start a full state exchange with the node at `address`."""
+        """Start a full state exchange with the node at `address`.
+
+        `join` is true if the exchange is part of joining the pool. `done` is called at the end with an error
+        message, or with "" on success.
+        """
         timeout_ns = self.config.stream_timeout_ns
         reply = partial(self._on_push_pull_reply, address)
         self._open_stream(address, self._encode_push_pull(join), timeout_ns, reply=reply, done=done)

@@ -43,7 +43,8 @@ class Response:
 
 
 def should_rebroadcast(query: Query) -> bool:
-    """Return whether the query should be rebroadcast."""
+    """Return whether receivers should gossip the query onward. They do unless its no-broadcast flag is
+    set."""
     return not query.flags & _NO_BROADCAST
 
 

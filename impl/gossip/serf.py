@@ -50,8 +50,8 @@ class _PendingQuery:
 class Gossip(SerfMembership):
     """One agent's Serf instance in a gossip pool.
 
-    The constructor raises `InvalidName`, `PayloadTooLarge` for the tags, or ValueError for an invalid IP
-    address.
+    The constructor raises `InvalidName` for a bad node name, `PayloadTooLarge` if the tags are too large, and
+    ValueError for an invalid IP address.
     """
 
     def __init__(
@@ -276,10 +276,10 @@ class Gossip(SerfMembership):
 
 
 def join_pool_without_messages(cores: Sequence[Gossip]) -> None:
-    """Join the newly created agents `cores` into one pool in which all know each other, without exchanging
-    messages.
+    """Put newly created agents into one pool without exchanging any messages.
 
-    The agents share their member records copy-on-write, so memory stays far below agents × members.
+    Afterwards each agent in `cores` knows all the others as live members. The agents share their member
+    records copy-on-write, so memory stays far below agents × members.
     """
     nodes = {core.name: copy.copy(core._me) for core in cores}
     records = {core.name: copy.copy(core._records[core.name]) for core in cores}

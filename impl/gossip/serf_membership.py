@@ -56,8 +56,11 @@ LAMPORT_STEP_MAX = 2**32
 
 
 class LamportClock:
-    """A Lamport clock. `advance_past` (`Witness` in Serf) moves it past a time seen in a message, by at most
-    `LAMPORT_STEP_MAX` per call."""
+    """A Lamport clock, which orders messages by a counter instead of real time.
+
+    When a message arrives, `advance_past` (`Witness` in Serf) moves the clock past the message's time. One
+    call moves it by at most `LAMPORT_STEP_MAX`.
+    """
 
     def __init__(self) -> None:
         # Start at 1, because 0 is the status time of a member without any intent.
@@ -215,7 +218,10 @@ class SerfMembership(Memberlist):
         return known
 
     def set_tags(self, tags: Mapping[str, str], now_ns: int) -> None:
-        """Replace and broadcast this agent's tags, unless it has left. Raises `TooLarge` above 512 bytes."""
+        """Replace and broadcast this agent's tags, unless the agent has left.
+
+        Raises `PayloadTooLarge` if the encoded tags exceed 512 bytes.
+        """
         meta = serf_messages.encode_tags(tags)
         self._advance_clock(now_ns)
         if self._leaving:
@@ -400,7 +406,10 @@ class SerfMembership(Memberlist):
             self._announce_join()
 
     def _broadcast_memberlist_leave(self) -> None:
-        """Broadcast this agent's death, after its leave intent was sent or timed out."""
+        """Broadcast a dead update about this agent, which is how memberlist announces a graceful leave.
+
+        This is the second step of leaving. It runs once Serf's leave intent has been sent or has timed out.
+        """
         if self._leaving:
             return
         self._leaving = True

@@ -363,7 +363,7 @@ async def _logout(exchange: Exchange) -> Response:
 
 
 def _make_acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
-    """Return a route that responds with 401 if ACLs are disabled."""
+    """Return a route that calls the handler `to` if ACLs are enabled, and responds with 401 otherwise."""
 
     async def handle_request(exchange: Exchange) -> Response:
         if not exchange.agent.config.acl.enabled:

@@ -65,7 +65,7 @@ def _resolve_links(
 
 
 class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
-    """A command that creates or updates a token, with the policies and roles given as links."""
+    """A command that creates or updates a token. Its policies and roles are given by id or by name."""
 
     token: Token
     policies: tuple[PolicyOrRoleLink, ...] = ()
@@ -147,7 +147,11 @@ class PutBootstrapToken(Command[TokenView | str], frozen=True, tag="acl-bootstra
 
 
 def format_already_bootstrapped_error(last: BootstrapRecord, reset_index: int) -> str:
-    """Return Consul's error message for a repeated ACL bootstrap."""
+    """Return Consul's error message for an attempt to bootstrap ACLs again.
+
+    `last` records the previous bootstrap. `reset_index` is the incorrect reset index that the operator
+    supplied, or 0 for none.
+    """
     if not reset_index:
         return f"ACL bootstrap no longer allowed (reset index: {last.index})"
     return f"Invalid bootstrap reset index (specified {reset_index}, reset index: {last.index})"
@@ -191,7 +195,7 @@ class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):
 
 
 class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
-    """A command that creates or updates a role, with the policies given as links."""
+    """A command that creates or updates a role. Its policies are given by id or by name."""
 
     role: Role
     policies: tuple[PolicyOrRoleLink, ...] = ()

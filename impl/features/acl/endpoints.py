@@ -74,9 +74,10 @@ requires `agent:write`."""
 
 
 def add_acl_check_to_route(path: str, route: Route) -> Route:
-    """Add an ACL check to a route under /v1/agent/. Other routes are returned unchanged.
+    """Return `route` wrapped in an ACL check if `path` is under /v1/agent/, and unchanged otherwise.
 
-    `NEEDS` gives the permission that each path requires, or None for no check. The default is `WRITES`.
+    The required permission is looked up in this module's table `NEEDS`, where None means no check. A path
+    that is not listed requires `agent:write`.
     """
     need = NEEDS.get(path, WRITES) if path.startswith("/v1/agent/") else None
     if need is None:

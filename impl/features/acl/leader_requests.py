@@ -78,7 +78,10 @@ async def _propose_command(server: ServerContext, command: Command[Result | str]
 def _validate_and_merge_identities(
     services: Iterable[ServiceIdentity], nodes: Iterable[NodeIdentity], where: str
 ) -> tuple[tuple[ServiceIdentity, ...], tuple[NodeIdentity, ...]]:
-    """Validate service and node identities, and return them with duplicates merged. Raises RequestFailed."""
+    """Validate service and node identities, and return them with duplicates merged.
+
+    Raises RequestFailed for an invalid identity. `where` names their owner in the message: "token" or "role".
+    """
     only = "Only lowercase alphanumeric characters, '-' and '_' are allowed"
     known: dict[str, set[str]] = {}
     for one in services:

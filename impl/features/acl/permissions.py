@@ -146,7 +146,8 @@ def _authorize_node_write(new: Node, context: AclContext) -> None:
 
 
 def _authorize_service_write(new: Service, context: AclContext) -> None:
-    """Require write access to a service, under both its new and its current name."""
+    """Require write access to the service `new`. If it replaces a service with the same id, require write
+    access to that service too."""
     old = catalog.get_service(context.store, new.node, new.id)
     for one in (new, *([] if old is None else [old])):
         context.authority.require(WRITE, "service", one.name)
@@ -155,9 +156,11 @@ def _authorize_service_write(new: Service, context: AclContext) -> None:
 def _authorize_check_write(
     new: Check, context: AclContext, registered: Mapping[tuple[str, str], str] = {}
 ) -> None:
-    """Require write access to the owner of a health check: its service, or its node if it has no service.
+    """Require write access to the owner of the health check `new`: its service, or its node if it has no
+    service.
 
-    If the check replaces an existing one, require access to that check's owner too.
+    If the check replaces an existing one, require access to that check's owner too. A service that is not in
+    the catalog yet is looked up in `registered`, which maps (node, service id) to the service's name.
     """
     for one in (new, catalog.get_check(context.store, new.node, new.id)):
         if one is None:

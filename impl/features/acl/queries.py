@@ -38,7 +38,8 @@ class ResolvedToken(msgspec.Struct, frozen=True):
 
 
 class ResolveToken(Query[ResolvedToken | None], frozen=True, tag="ACL.TokenResolve"):
-    """A query that resolves a token's secret for use in `datacenter`. Returns None for an unknown token."""
+    """A query that finds a token by its secret, and returns the rules that the token has in `datacenter`.
+    Returns None for an unknown token."""
 
     secret: str
     datacenter: str
@@ -156,10 +157,9 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
 
 
 def _get_index_for_role_queries(store: Store) -> int:
-    """Return the log index of the last change to any role or policy, which role queries report as their
-    index.
+    """Return the X-Consul-Index of a role query: the log index of the last change to any role or policy.
 
-    Policies count because a role query's result includes policy names.
+    Policies count because the query's result includes policy names.
     """
     return max(store[ROLES].index, store[POLICIES].index)
 

@@ -46,7 +46,10 @@ MANAGEMENT_RULES = _format_management_rules()
 
 
 class ServiceIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """A shorthand for a policy that can register one service and discover all services and nodes."""
+    """An ACL grant that lets a token register one service, and discover all services and nodes.
+
+    It is attached to a token or role in place of a handwritten policy.
+    """
 
     service: str
     datacenters: tuple[str, ...] = ()
@@ -62,7 +65,11 @@ class ServiceIdentity(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """A shorthand for the policy that the agent of one node needs."""
+    """An ACL grant of what one node's agent needs: write access to that node, and read access to all
+    services.
+
+    It is attached to a token or role in place of a handwritten policy.
+    """
 
     node: str
     datacenter: str
@@ -144,7 +151,7 @@ TABLES = (TOKENS, SECRETS, POLICIES, ROLES, NAMES, BOOTSTRAP)
 
 
 def make_name_key(kind: str, name: str) -> str:
-    """Return the case-insensitive key of a policy's or role's name in `NAMES`."""
+    """Return the key under which a policy or role is indexed by name, such as "policy/admin" for "Admin"."""
     return f"{kind}/{name.lower()}"
 
 

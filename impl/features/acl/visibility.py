@@ -211,7 +211,8 @@ def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContex
 
 
 def _redact_or_hide_token(result: TokenView | None, context: AclContext) -> Filtered:
-    """Hide an expired token, and redact the secret unless the caller has `acl:write`."""
+    """Filter a token for the caller: replace it with None if it has expired, and otherwise redact its secret
+    unless the caller has `acl:write`."""
     if result is None or result.token.is_expired(context.now_ns):
         return None, False
     if context.authority.is_allowed(WRITE, "acl"):
@@ -312,9 +313,10 @@ EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any
 
 
 def evaluate_and_filter_query(asked: Query[Any], context: AclContext) -> tuple[int, Any, bool]:
-    """Evaluate a query. Returns its index, its filtered result, and whether anything was removed.
+    """Run the query `asked`, and remove from its result what the caller may not read.
 
-    Raises PermissionDenied if the result may not be seen at all.
+    Returns (index for blocking queries, result, whether anything was removed). Raises PermissionDenied if the
+    caller may not see the result at all.
     """
     instead = EVALUATORS.get(type(asked))
     if instead is not None:

@@ -52,10 +52,10 @@ def _record_last_change_index(store: Store, index: int, *keys: str) -> None:
 
 
 def _mark_node_changed(store: Store, index: int, node: str) -> None:
-    """Record that a node and all its services changed at `index`, for blocking queries.
+    """Record that a node and all its services changed at the log index `index`, for blocking queries.
 
-    Further calls for the same log entry do nothing. A service that the entry adds later records its own
-    change.
+    A second call with the same node and index does nothing. That is safe even if a service was added in
+    between, because adding a service records a change to it.
     """
     whole = store[VERSIONS].get(f"all/{node.lower()}")
     if whole is not None and whole.index == index:
@@ -71,9 +71,10 @@ def _mark_node_changed(store: Store, index: int, node: str) -> None:
 
 
 def _forget_last_change_index(store: Store, index: int, key: str) -> None:
-    """Forget the last-change index of a removed node or service.
+    """Delete the record of when a node or service last changed, because it was removed from the catalog.
 
-    Queries for it then report the index under the key `GONE`, which all removed nodes and services share.
+    All removed nodes and services share one record, under the key `GONE`. That record is set to `index`, and
+    queries for any of them report it.
     """
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
@@ -88,7 +89,10 @@ def reject_names_with_nul(*names: str) -> None:
 
 
 def put_node(store: Store, index: int, new: Node) -> None:
-    """Register or update a node. Raises InvalidChange if its name is invalid or reserved by a live node."""
+    """Register or update a node.
+
+    Raises InvalidChange if its name is invalid, or belongs to a live node with another id.
+    """
     reject_names_with_nul(new.name, new.id)
     old = store[NODES].get(new.name.lower())
     if new.id:
@@ -209,7 +213,7 @@ def remove_service(store: Store, index: int, node: str, id_: str) -> None:
 
 
 def _remove_instance(store: Store, index: int, old: Service) -> None:
-    """Remove one service instance from `SERVICES`, and update the versions of its service name."""
+    """Delete the row of one service instance, and record for blocking queries that the service changed."""
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
     _record_last_change_index(store, index, ALL_SERVICES)

@@ -89,11 +89,11 @@ async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
 def _find_nodes_missing_from_gossip(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
-    """Return the agents that are in the catalog but not among the gossip `members`, as a map from node name
-    to the time when the agent was first found missing.
+    """Find the agents that are in the catalog but not among the gossip `members`.
 
-    `before_ns` is the result of the previous call. The times matter because an absence may be brief: after a
-    restart of all servers, gossip knows no client agents for a while.
+    Returns a map from node name to the time when the agent was first found missing. `before_ns` is the result
+    of the previous call. The times matter because an absence may be brief: after a restart of all servers,
+    gossip knows no client agents for a while.
     """
     nodes = [node.name for node in store[NODES] if node.name.lower() not in members]
     return {
@@ -132,7 +132,10 @@ def make_agent_node(address: str, name: str, id_: str, meta: dict[str, str]) -> 
 
 
 def _make_member_registration(node: Node | None, member: Member) -> Register:
-    """Return the registration of a live member, preserving the node metadata that its agent has set."""
+    """Return the command that registers a live gossip member in the catalog.
+
+    `node` is the member's current catalog row, if it has one. The metadata in that row is preserved.
+    """
     meta = {} if node is None else node.meta
     new = make_agent_node(member.address[0], member.name, member.tags.get("id", ""), meta)
     alive = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, PASSING, "", ALIVE_OUTPUT)

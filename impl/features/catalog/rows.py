@@ -25,9 +25,10 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SecondaryIndexRow(msgspec.Struct, frozen=True, array_like=True):
-    """A row of a secondary index, which maps `key` to the `name` under which the indexed row is found.
+    """One entry of a secondary index. `key` is the value to search by, and `name` identifies the row it leads
+    to.
 
-    For example, the index of nodes by id maps a node's id to its key in `NODES`.
+    For example, in the index of nodes by id, `key` is a node's id and `name` is the node's lowercase name.
     """
 
     key: str

@@ -90,8 +90,10 @@ class ExecuteLocalQuery(Query[ExecutionResult | None], frozen=True, tag="Prepare
 
 
 class ExecuteRemoteQuery(Query[tuple[ServiceInstance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
-    """A query for a service's instances, sent by another datacenter where a prepared query found none
-    (failover)."""
+    """A query for the healthy instances of a service, used for failover.
+
+    A datacenter sends it to another one when a prepared query finds no local instance.
+    """
 
     wanted: ServiceQuery
     chance: str
@@ -178,8 +180,11 @@ class ExecutePreparedQuery(
 async def try_failover_datacenters(
     server: ServerContext, found: ExecutionResult, asked: ExecutionParameters, options: Options
 ) -> ExecutionResult:
-    """Try the query's failover datacenters in turn, and return the first result that has instances, if
-    any."""
+    """Try a prepared query in each of its failover datacenters, until one has instances.
+
+    `found` is the empty result from the local datacenter. Returns a copy of it with the instances, their
+    datacenter and the number of datacenters tried.
+    """
     failover, known = found.query.service.failover, server.datacenters()
     request = ExecuteRemoteQuery(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.listed_datacenters) - {*known, found.datacenter}:

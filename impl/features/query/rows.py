@@ -80,7 +80,11 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
     def render(self, name: str) -> PreparedQuery:
-        """Return this query with its template rendered for `name`, if it is a template. Raises ValueError."""
+        """Return this query with its placeholders, such as `${name.full}`, filled in from the requested
+        `name`.
+
+        A query that is not a template is returned unchanged. Raises ValueError if the template is invalid.
+        """
         if not self.template.type:
             return self
         service = templates.render(self.template, self.name, name, self.service)
