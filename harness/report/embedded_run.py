@@ -35,7 +35,11 @@ class NoEmbeddedRun(Exception):
 
 
 def pack(directory: Path) -> str:
-    """Return the run's files as base64 text for its report, or "" if they exceed `PACKED_MAX`."""
+    """Archive the files of the run in `directory`, and return the archive as base64 text to embed in a
+    report.
+
+    Return "" if the compressed archive is larger than `PACKED_MAX` bytes.
+    """
     packed = io.BytesIO()
     with (
         gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed,

@@ -219,8 +219,9 @@ def _format_bar_label(history: History, place: int, evidence: Evidence, culprit:
 def _find_anomalous_operation(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
     """Return the index of the operation to highlight as the anomaly, or None.
 
-    That is `evidence.accused`, if it is set. Otherwise it is the operation that `evidence.summary` mentions
-    first, found by searching for the descriptions in `evidence.details["operations"]`.
+    `named` lists the candidates, and `invoke` maps each operation to the index of its invocation event. If
+    the evidence accuses an operation (`evidence.accused`), that one is chosen. Otherwise the choice is the
+    first one whose description, from `evidence.details["operations"]`, appears in `evidence.summary`.
     """
     if evidence.accused is not None:
         return next((place for place in named if invoke[place] == evidence.accused), None)

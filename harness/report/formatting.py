@@ -93,9 +93,9 @@ def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
 
 
 def remove_quoted_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
-    """Remove the quoted evidence from a run's summary, for a page that shows the evidence separately.
+    """Remove the verdicts' evidence from a run's `summary`, for a page that shows the evidence separately.
 
-    A list of time bounds that follows the quote is removed too.
+    For example, "Failed: <evidence>; bounds: <time bounds>" becomes "Failed.".
     """
     for verdict in verdicts:
         for one in verdict.evidence[:1]:

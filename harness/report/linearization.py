@@ -58,7 +58,8 @@ class _RecordedOperation(msgspec.Struct):
 
 
 class _RecordedLinearization(msgspec.Struct):
-    """The order in which the checker linearized operations until it got stuck, as stored in its evidence."""
+    """A partial linearization from a checker's evidence: the operations that it could order before it
+    failed."""
 
     operations: list[_RecordedOperation]
     kind: str = "linearization"
@@ -331,9 +332,10 @@ class _LinearizationLayout:
 
 
 def _format_states(states: list[Any], steps: int) -> list[str]:
-    """Format the initial state and the state after each of the `steps` steps.
+    """Return `steps + 1` labels: one for the model's initial state, and one for its state after each step.
 
-    A missing initial state is shown as "unknown". Return `[]` if the number of states is otherwise wrong.
+    If `states` has only `steps` items, the initial state is labelled "unknown". If it has neither `steps` nor
+    `steps + 1` items, return `[]`.
     """
     texts = [format_value(state, 400) for state in states]
     if len(texts) == steps:
@@ -359,10 +361,11 @@ def _find_operation_indices(
 def _build_event_sort_keys(
     history: History | None, operations: list[_RecordedOperation], places: list[int | None]
 ) -> list[tuple[_Moment, _Moment | None]]:
-    """Return a (start, end) pair of keys for each operation, which sort these events in order of occurrence.
+    """Return two sort keys for each operation: one for its start, and one for its end.
 
-    The end is None if the operation's outcome is unknown. `places` has each operation's index in the history,
-    or None if it is not there.
+    Sorting the keys puts all starts and ends in the order in which they happened. The end's key is None if
+    the operation's outcome is unknown. `places` has each operation's index in the history, or None if it is
+    not there.
     """
     made: list[tuple[_Moment, _Moment | None]] = []
     if history is not None and None not in places and len(set(places)) == len(places):
@@ -382,7 +385,11 @@ def _build_event_sort_keys(
 def _row_sort_key(
     history: History | None, one: _RecordedOperation, place: int | None
 ) -> tuple[str, int, str]:
-    """Return (node, process, label) for an operation's row. Rows are sorted by this tuple."""
+    """Return (node, process, label) for the diagram row of the operation `one`. Rows are sorted by this
+    tuple.
+
+    `place` is the operation's index in the history, or None if it is not there.
+    """
     node = history.ops[int(history.operations.invoke[place])].node if history and place is not None else None
     number = one.process if isinstance(one.process, int) else -1
     name = f"process {one.process}"

@@ -21,10 +21,11 @@ _HERE = Path(__file__).parent
 def render(
     template: Path, scripts: Mapping[str, str], styles: Path, *, live: bool = False, **content: Any
 ) -> str:
-    """Render the template with `content`, embedding the shared and the page's own styles and scripts.
+    """Render a Jinja template to a self-contained HTML page. `content` has the template's variables.
 
-    The Content-Security-Policy allows only these scripts, by their hashes, and forbids all requests. A `live`
-    page may send requests to the server that it came from.
+    The page embeds `scripts`, the style sheet `styles`, and the shared base.js and base.css. Its
+    Content-Security-Policy allows only these scripts, by their hashes, and forbids all requests. The
+    exception is a `live` page, which may send requests to the server that it came from.
     """
     from markupsafe import Markup
 

@@ -70,10 +70,10 @@ def _explain_violation(results: Results | None) -> str:
 
 
 def _select_events_to_draw(steps: Sequence[ProtocolEvent], broken: float | None) -> Sequence[ProtocolEvent]:
-    """Choose at most MESSAGES_MAX consecutive protocol steps for the diagram.
+    """Choose at most MESSAGES_MAX consecutive protocol events from `steps` for the diagram.
 
-    `broken` is the time of the violation, and the steps that lead up to it are chosen. If it is None, the
-    first steps are.
+    `broken` is the time of the violation, or None if there was none. With a violation, choose the events that
+    lead up to it and a few after it. Without one, choose the first events of the run.
     """
     end = 0 if broken is None else bisect_right(steps, broken, key=lambda step: step.at) + MESSAGES_MAX // 10
     start = max(0, min(end, len(steps)) - MESSAGES_MAX)

@@ -58,9 +58,9 @@ class Run:
     def start_time(self) -> datetime | None:
         """The wall-clock time at which the history began. It is used to align the logs with the history.
 
-        It is derived from the history file's modification time, which is the time of the last event. If
-        copying the file has changed that time, the start time in test.json is used, although that is before
-        the set-up.
+        It is computed as the history file's modification time minus the history's duration. If the result is
+        implausible, for example because the file was copied, the start time in test.json is used instead.
+        That time is too early by the length of the set-up.
         """
         try:
             started = datetime.fromisoformat(self.test.started if self.test is not None else "")

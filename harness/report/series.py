@@ -37,7 +37,10 @@ _WORST = ("alive", "left", "suspect", "failed")
 
 @dataclass(frozen=True, slots=True)
 class OperationColumns:
-    """The client operations as columns of equal length for the browser, in order of invocation."""
+    """The data for the report's charts of client operations.
+
+    Each array has one entry per operation, in order of invocation.
+    """
 
     start: Floats
     end: Floats
@@ -67,7 +70,8 @@ class FaultInterval:
 
 @dataclass(frozen=True, slots=True)
 class RateAndLatencySeries:
-    """Completion rates and latency quantiles for the time bins between `edges`.
+    """The completion rates and latency quantiles of a run, for each time bin. `edges` has the bins'
+    boundaries.
 
     Rates are per second. Quantiles are in seconds, cover only `ok` operations, and are NaN for an empty bin.
     """
@@ -168,8 +172,9 @@ def extract_fault_intervals(
 ) -> list[FaultInterval]:
     """Return the interval during which each fault was active, sorted by start.
 
-    A fault begins when it takes effect. It ends when the next operation that stops or starts the same type of
-    fault completes, or else with the run.
+    `marks` names the operations that start and stop each type of fault. An interval begins when the fault
+    takes effect. It ends when the fault is stopped, when another fault of its type replaces it, or when the
+    run ends.
     """
     found: list[FaultInterval] = []
     for number, mark in enumerate(marks):
@@ -309,8 +314,11 @@ def extract_datacenter_intervals(history: History) -> list[ObservedStatusInterva
 
 
 def _merge_intervals_by_worst_status(bands: list[ObservedStatusInterval]) -> list[ObservedStatusInterval]:
-    """Merge all observers' intervals into one timeline per member, with the worst status that another node
-    reported."""
+    """Merge the intervals of all observers into one timeline for each member.
+
+    At each moment, the timeline has the worst status that any observer reported for the member. A member's
+    reports about itself are ignored.
+    """
     changes: dict[str, dict[float, list[tuple[str, int]]]] = {}
     for band in bands:
         if band.observer != band.target and band.status in _WORST:

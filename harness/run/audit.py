@@ -43,7 +43,7 @@ _RETRY_SECONDS = 0.02
 
 
 class FaultVerifier:
-    """A verifier that checks that each fault of a run really took effect, and was really undone."""
+    """A check on the nemesis. It confirms that each fault really took effect, and was really undone."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

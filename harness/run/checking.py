@@ -122,10 +122,10 @@ def check_and_write_results(
     problems: Sequence[Problem | ProblemRecord],
     safety_only: bool = False,
 ) -> Results:
-    """Check the history, and write verdicts.json and the report.
+    """Check the history, write verdicts.json and the report, and return the results.
 
-    If a file cannot be written, a run that failed keeps its outcome, and a run that would have passed does
-    not pass.
+    An error while writing is added to the run's problems. A run that has already failed keeps its outcome. A
+    run that passed becomes `unknown`.
     """
     return write_results_and_report(directory, judge(history, checkers, problems, safety_only))
 

@@ -28,8 +28,11 @@ class CpuLoadMonitor:
     machine."""
 
     def __init__(self, *, is_overbooked: bool = False) -> None:
-        """Start measuring. `is_overbooked` means that the hunt is set to run more trials at once than there
-        are cores."""
+        """Start measuring the CPU load.
+
+        Set `is_overbooked` if the run is part of a hunt that allows more simultaneous runs than there are
+        cores.
+        """
         self.is_overbooked = is_overbooked
         self._first = self._sample = load.sample_cpu_counters()
         self._has_saturated_wait = False
@@ -39,9 +42,9 @@ class CpuLoadMonitor:
         self._sample, self._waits_left = load.sample_cpu_counters(), EXTRA_WAITS
 
     def should_extend_timeout(self) -> bool:
-        """Return whether to retry a wait that has just timed out.
+        """Return whether to keep waiting after a timeout, because the CPUs were saturated during the wait.
 
-        A wait is retried if the CPUs were saturated while it lasted, at most EXTRA_WAITS times.
+        Only the first EXTRA_WAITS timeouts of a run can be extended.
         """
         earlier, self._sample = self._sample, load.sample_cpu_counters()
         is_saturated = _is_saturated(earlier, self._sample)

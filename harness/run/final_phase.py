@@ -58,7 +58,7 @@ def build_final_operations(test: Test, running: Set[str]) -> Generator:
 def build_final_operations_for_clientless_nodes(test: Test, running: Set[str]) -> Generator:
     """Return the final operations for the running nodes that had no client during the main phase.
 
-    The recovery phase did not wait for these nodes, so each is first probed until it responds.
+    These nodes are not yet known to have recovered, so each is first probed until it responds.
     """
     threads = {test.nodes.index(node) for node in list_nodes_without_clients(test) if node in running}
     probe = test.workload.probe()
@@ -94,6 +94,8 @@ class LastCompletionTracker:
     def describe_failures(self, seconds: float) -> str | None:
         """Return a message that lists the nodes whose last operation did not succeed, or None if there are
         none.
+
+        `seconds` is how long the operations were retried, which the message mentions.
         """
         failing = sorted(node for node, event in self._latest.items() if event.type != "ok")
         if not failing:

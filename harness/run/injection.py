@@ -81,10 +81,10 @@ class FaultInjector:
         return value
 
     async def _verify_fault_and_build_event_fields(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
-        """Verify that a nemesis operation took effect, and return extra fields for its history event.
+        """Verify that the nemesis operation `f` took effect, and return extra fields for its history event.
 
-        The fields list the nodes that were restarted, the leader lookups that were made, and what could not
-        be verified.
+        "restarted" lists the nodes that the operation restarted, "lookups" has its queries for the current
+        leader, and "unverified" says what could not be verified. Empty fields are left out.
         """
         cluster = self._environment.cluster
         started = {*self._environment.started}
@@ -107,7 +107,8 @@ class FaultInjector:
         return {name: found for name, found in observed.items() if found}
 
     def record_event(self, event: Op) -> None:
-        """Record a nemesis event, for `list_ineffective_fault_kinds` and `get_unfinished_operation`."""
+        """Remember a nemesis event, so that the injector can tell which faults are unfinished or had no
+        effect."""
         self._events.append(msgspec.structs.replace(event, index=len(self._events)))
 
     def get_unfinished_operation(self) -> Operation | None:
@@ -119,7 +120,7 @@ class FaultInjector:
     def _collect_replay_data_for_current_operation(self) -> dict[str, Any]:
         """Return what a replay needs in order to repeat the nemesis operation that is in progress.
 
-        That is the steps which the operation has planned, and the queries for the leader which it has made.
+        The result has the operation's planned steps, and the queries that it has sent to find the leader.
         """
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
         return {PLANNED: plans, "lookups": self._environment.lookups.drain_recorded_lookups()}
@@ -141,8 +142,8 @@ class FaultInjector:
     def list_ineffective_fault_kinds(self) -> list[str]:
         """Return the types of fault, such as "partition", that were requested but never took effect.
 
-        Types for which another attempt is impossible or pointless are left out. Call it after all faults are
-        healed, when their outcomes are known.
+        A type is left out if it cannot be injected again, or if a second attempt could not work either. Call
+        this method after all faults are healed, when their outcomes are known.
         """
         history = History(list(self._events))
         effective = {fault.kind for fault in list_effective_faults(history)}

@@ -73,7 +73,10 @@ _Outcome = tuple[OpType, Any, str | None]
 
 
 class PartialInjectionError(InjectionError):
-    """An error for a fault injection that failed partway. `value` is recorded in its completion event."""
+    """An error for a fault injection that failed partway.
+
+    `value` describes what was done before the failure. The history records it as the operation's result.
+    """
 
     def __init__(self, message: str, value: Any) -> None:
         super().__init__(message)
@@ -427,7 +430,11 @@ class Interpreter:
                 self._discard_client(thread, client)
 
     def _abandon_slow_operation(self, thread: int, operation: Operation) -> None:
-        """Stop waiting for a slow operation: continue its thread with a new process number and a new task."""
+        """Stop waiting for a slow operation, so that its client thread can start the next one.
+
+        The thread gets a new process number and a new asyncio task. Does nothing if `run` was called with
+        `patient`.
+        """
         if self._patient:
             return
         assert operation.process is not None

@@ -109,6 +109,9 @@ async def run(
 ) -> Result:
     """Run the test, and write `history.jsonl` and `nodes/` into the existing `directory`.
 
+    `followers` are online checkers, which see each event as it happens. `inspect` is called after a
+    violation, while the cluster is still up. `crowding` extends some timeouts if the CPUs are saturated.
+
     Most failures become `Result.problems`. Raises `harness.run.recorder.UnwritableHistory` if the history
     cannot be written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C later. The
     world is shut down in any case.

@@ -25,8 +25,10 @@ _POLL_SECONDS = 0.1
 
 
 class Recovery:
-    """The phase that waits for the cluster to serve clients again after faults. Nodes in `left_out` are not
-    awaited."""
+    """The phase of a run that waits for the cluster to serve clients again after faults.
+
+    It does not wait for the nodes in `left_out`, which are kept down on purpose.
+    """
 
     def __init__(
         self,
@@ -177,7 +179,7 @@ class Recovery:
         return not self._has_trial_crashed() and self.crowding.should_extend_timeout()
 
     def _has_trial_crashed(self) -> bool:
-        """Return whether this is a hunt's trial in which a node is down because it exited on its own."""
+        """Return whether a node has exited unexpectedly and is still down. Always False outside a hunt."""
         return self.crowding is not None and any(
             not one.expected and one.node not in self.left_out and not self.cluster.running(one.node)
             for one in self.cluster.exits

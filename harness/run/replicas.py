@@ -35,8 +35,8 @@ async def compare_replicas(
 ) -> dict[str, Any]:
     """Read and compare all replicas' data repeatedly, until they agree or `seconds` have passed.
 
-    Return the result of the last comparison. It is recorded in the history, where `checkers.replicas` checks
-    it.
+    Return the result of the last comparison, which goes into the history for `checkers.replicas` to check. If
+    the adapter raises an unexpected exception, `on_bug` is called with a description of it.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()

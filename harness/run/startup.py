@@ -63,7 +63,8 @@ async def _call_adapter(system: System, step: str, *given: object) -> None:
 async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: float) -> str:
     """Send the workload's probe operation to the node, and return "" if the node is serving requests.
 
-    Otherwise the client's error propagates, and the caller, `await_nodes`, tries again.
+    Otherwise the client's error propagates, and the caller, `await_nodes`, tries again. `began` is the event
+    loop's time at which the harness started to wait for the nodes.
     """
     operation = test.workload.probe()
     try:

@@ -17,7 +17,8 @@ from splitbrain.harness.terminal import make_printable
 def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> str:
     """Format the scenario as text, with one line for each operation or fault, in order of time.
 
-    The recorded failure follows. If `played` is given, so do that run's summary and evidence.
+    The text ends with the failure that the scenario records. If `played`, a run of the scenario, is given,
+    its summary and evidence are appended.
     """
     lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.size()}"]
     if scenario.bug:

@@ -20,8 +20,8 @@ RecordedFault = tuple[int, str, Any]
 class PhaseTimes:
     """The times at which a run's phases changed, in seconds since its first operation.
 
-    The original run changed phase when some event happened, such as the system's recovery. A scenario does
-    not list those events, so a replay changes phase at these times instead.
+    A normal run changes phase when a condition is met, for example when the system has recovered. A replay
+    changes phase at these recorded times instead.
     """
 
     heal_event: int

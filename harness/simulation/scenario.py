@@ -342,10 +342,11 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
 
 
 def suggest_trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
-    """Return `["--trust"]` if `replay` and `shrink` would refuse the scenario without that flag, and
-    otherwise `[]`.
+    """Return the arguments to add to a suggested `replay` or `shrink` command: `["--trust"]` or `[]`.
 
-    Use it only for a scenario that the user has just made. If `scenario` is None, it is read from `path`.
+    The flag is returned if those commands would refuse the scenario without it. Never call this for a
+    scenario from elsewhere, only for one that the user's own run has just produced. If `scenario` is None, it
+    is read from `path`.
     """
     try:
         return trust.list_trust_flag_if_required(lambda: check_trust(scenario or read(path), path))
@@ -384,10 +385,10 @@ class RunResult:
 
     @property
     def reason(self) -> tuple[str | None, object]:
-        """A key that identifies the run's failure more precisely than the `failure` signature does.
+        """A key that is equal for two runs that failed for the same reason.
 
-        For example, the key differs for a stale read and a lost write, and for two crashes with different
-        messages.
+        It is more specific than `self.failure`. For example, it differs for a stale read and a lost write,
+        and for two crashes with different messages.
         """
         if self.evidence is not None:
             return self.shown, self.evidence.details.get("kind")
@@ -475,8 +476,8 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
 def compute_failure_signature(results: Results, safety_only: bool = False) -> str | None:
     """Return a short name for the run's failure, such as "invalid: linearizable", or None if it did not fail.
 
-    `safety_only` means that the system need not recover from the run's faults. Unanswered final reads are
-    then not a failure.
+    Set `safety_only` if the system need not recover from the run's faults. The run then does not fail merely
+    because the nodes have stopped responding.
     """
     if results.outcome == "valid" or (safety_only and is_unknown_due_to_unresponsive_nodes(results)):
         return None
@@ -498,7 +499,8 @@ def build_scenario_from_run(
 ) -> Scenario:
     """Build a scenario that repeats the operations and faults of a finished run.
 
-    `shown` is the run's `compute_failure_signature`, which is stored as the scenario's `failure`.
+    `shown` names the run's failure, such as "invalid: linearizable", or is None if it passed. It is stored in
+    `Scenario.failure`.
     """
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     course = PhaseTimes.from_run(phases, history)

@@ -23,8 +23,8 @@ class Invocation(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
 class ScriptedGenerator(msgspec.Struct, frozen=True):
     """A generator that replays a scenario's client operations at their recorded times.
 
-    `left` has the operations that have not started yet, sorted by time. An operation waits while its thread
-    is busy, without blocking those of other threads.
+    The field `left` holds the remaining operations, sorted by time. If an operation's thread is busy, the
+    operation waits. Operations of other threads do not wait for it.
     """
 
     left: tuple[Invocation, ...]

@@ -48,9 +48,10 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
 
     def record(self, workload: str, seed: int) -> TestRecord:
-        """Return the `TestRecord` for one workload and seed.
+        """Build the `TestRecord` that describes the run of one workload with one seed.
 
-        The rate and system settings that the plan does not fix are chosen at random from the seed.
+        If the plan does not specify the request rate or a system setting, a random value is derived from the
+        seed.
         """
         random = Random(f"{seed}/knobs")
         knobs = registry.create_system(self.system).knobs(random)

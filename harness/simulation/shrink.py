@@ -105,18 +105,18 @@ class Shrinker:
         return played if played.reason == self.played.reason else None
 
     def try_replacing_fields(self, **fields: Any) -> bool:
-        """Run a copy of the best scenario with these fields replaced.
+        """Run a copy of the best scenario so far, with the field values given as keyword arguments.
 
-        If the copy fails for the same reason, make it the new `best` and return True.
+        If the copy fails for the same reason, store it as `self.best` and return True.
         """
         candidate = msgspec.structs.replace(self.best, **fields)
         return candidate != self.best and self.try_candidate(candidate)
 
     def try_candidate_with_reseeding(self, candidate: Scenario) -> bool:
-        """Run the candidate scenario with its own random seed, and then with each seed in `entropies`.
+        """Run the candidate scenario with several random seeds, until it reproduces the original failure.
 
-        Stop at the first run that reproduces the original failure, store its scenario as `best`, and return
-        True. Return False if none does.
+        If it does, store it as `self.best` with that seed, and return True. The candidate's own seed is tried
+        first, and then those in `self.entropies`.
         """
         return self.try_candidate(candidate) or any(
             self.try_candidate(msgspec.structs.replace(candidate, entropy=entropy))
@@ -124,9 +124,10 @@ class Shrinker:
         )
 
     def try_replacing_fields_with_reseeding(self, **fields: Any) -> bool:
-        """Try the best scenario with these fields replaced by smaller values. Return whether it still fails.
+        """Run a copy of the best scenario so far, with the field values given as keyword arguments.
 
-        Unlike `try_replacing_fields`, this also retries with other random seeds.
+        Return whether it still fails. Unlike `try_replacing_fields`, this also retries with other random
+        seeds.
         """
         return self.try_candidate_with_reseeding(msgspec.structs.replace(self.best, **fields))
 
@@ -218,11 +219,11 @@ def _drop_keys_outside_evidence(state: Shrinker) -> None:
 
 
 def _keep_only_evidence_operations(state: Shrinker) -> None:
-    """Try a scenario with only the operations that the evidence names, and the faults that began before they
-    ended.
+    """Try reducing the scenario to the operations that the failure's evidence names.
 
-    The first attempts run the operations one at a time, in order of completion and then in order of
-    invocation. Such a scenario depends on no race, and is easy to read.
+    Faults are kept if they began before the last of those operations ended. The first attempt runs the
+    operations one at a time in order of completion, and the second does so in order of invocation. Such a
+    scenario depends on no race, and is easy to read. The third attempt lets them overlap.
     """
     played, scenario = state.played, state.best
     events = {*played.evidence.operations} if played.evidence is not None else set()
@@ -344,11 +345,11 @@ def _drop_operations(state: Shrinker) -> None:
 def _shrink_list_field(
     state: Shrinker, field: str, leave_out: Callable[..., bool], size_min: int = 0
 ) -> None:
-    """Shrink the list `field` of the best scenario by removing chunks of decreasing size.
+    """Shrink one list of the best scenario, such as `field="faults"`, by removing chunks of decreasing size.
 
     First try removing the whole list, then each half, and so on while the chunks are longer than `size_min`.
-    `leave_out` takes the shortened list as the keyword argument `field`, and returns whether the scenario
-    still fails.
+    Each attempt is a call such as `leave_out(faults=shorter_list)`, which returns whether the scenario still
+    fails.
     """
     if not getattr(state.best, field) or leave_out(**{field: []}):
         return
@@ -432,10 +433,10 @@ def _generate_candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenar
 
 
 def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
-    """Return a copy of the scenario that has only the `kept` nodes, of which `servers` are servers.
+    """Return a copy of the scenario that has only the nodes in `kept`. `servers` is its number of servers.
 
-    Those nodes are renamed n1, n2 and so on. The other nodes lose their operations, and are removed from the
-    faults.
+    The kept nodes are renamed n1, n2 and so on. The other nodes lose their operations, and are removed from
+    the faults.
     """
     new = {name: f"n{number}" for number, name in enumerate(kept, 1)}
     count = len(kept)
@@ -470,9 +471,10 @@ def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) ->
 
 
 def _find_unassigned_thread(threads: dict[int, int], place: int, nodes: int) -> int:
-    """Return the lowest thread number that connects to the node at index `place`, and is not taken yet.
+    """Return the lowest unused thread number that connects to the node at index `place`.
 
-    The values of `threads` are the numbers that are taken. Thread t connects to node t mod `nodes`.
+    Thread t connects to node t mod `nodes`. `threads` maps old thread numbers to the new numbers that are
+    already in use.
     """
     return place + nodes * sum(thread % nodes == place for thread in threads.values())
 

@@ -90,10 +90,10 @@ def histories(
     fs: Sequence[str] = ("read", "write", "cas"),
     crashes: bool = True,
 ) -> History:
-    """Generate well-formed register histories. Most of them are not linearizable.
+    """Generate well-formed histories of register operations. Most of them are not linearizable.
 
-    Reads return an arbitrary value or None. Operations overlap and fail; with `crashes`, they may also be
-    indeterminate or never complete.
+    `fs` lists the types of operation to use. A read returns an arbitrary value or None. Operations may
+    overlap, and may fail. If `crashes` is set, they may also have an unknown outcome or never complete.
     """
     value = st.one_of(st.none(), st.integers(0, values - 1))
     ends = ("ok", "ok", "ok", "fail", *(("info", "open") if crashes else ()))

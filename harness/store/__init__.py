@@ -90,8 +90,10 @@ _Record = TypeVar("_Record", bound=msgspec.Struct)
 
 
 def create_run_directory(root: Path, name: str) -> Path:
-    """Create and return the directory for a new run of the test `name`, with `latest` links. Raises
-    StoreError."""
+    """Create and return the directory for a new run of the test `name`. Raises StoreError.
+
+    The symbolic links `root/latest` and `root/name/latest` are updated to point to it.
+    """
     directory = create_timestamped_directory(root / name)
     try:
         _replace_symlink(root / "latest", f"{name}/{directory.name}")

@@ -41,6 +41,8 @@ def make_unwritable_error(path: Path, error: OSError) -> StoreError:
 
 
 def format_error_without_store_hint(error: BaseException) -> str:
-    """Return the error's message without the advice to use `--store`, for commands that must write to this
-    store."""
+    """Return the error's message without the advice to choose another directory with `--store`.
+
+    Use it in commands that work on existing results, where that advice would not help.
+    """
     return error.in_place if isinstance(error, UnwritableStore) else str(error)

@@ -45,10 +45,10 @@ def reject_newer_format(place: object, data: bytes, known: int) -> None:
 
 
 def check_file_format(path: Path, data: bytes) -> None:
-    """Raise NewerFormat if the store file at `path`, whose content is `data`, has too new a format.
+    """Raise NewerFormat if a file of the store has a format version that is too new for this release.
 
-    A file such as test.json may also state the formats of history.jsonl and protocol.jsonl. Those are checked
-    too.
+    `data` is the content of the file at `path`. If it also records the format versions of history.jsonl and
+    protocol.jsonl, as test.json does, those are checked too.
     """
     if path.name not in _BY_FILE:
         return

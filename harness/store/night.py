@@ -69,7 +69,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
 
     @property
     def cause(self) -> str:
-        """The run's first symptom, which is taken as the cause of any others; "" if the run passed."""
+        """The name of the run's first failure, which is assumed to have caused any others; "" if it
+        passed."""
         return next(iter(self.symptoms), "")
 
 
@@ -134,7 +135,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def trial_runs(self) -> list[RunRecord]:
-        """The runs of a hunt's entry that have been checked: first the trial, and then its reruns."""
+        """This entry's checked runs, if it is a trial of a hunt: first the original run, and then its
+        reruns."""
         return [run for run in self.runs if run.trial is not None]
 
     @property
@@ -144,7 +146,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def failures(self) -> list[Outcome]:
-        """The outcomes of the entry's failed runs, except for those that the adapter expects to fail."""
+        """The outcomes of the entry's failed runs. A run that reproduces a known result is left out."""
         unexpected = (run.outcome for run in self.runs if not run.expected)
         return [outcome for outcome in unexpected if outcome is not None and outcome not in store.KEPT]
 
@@ -209,7 +211,7 @@ class NightRecord(msgspec.Struct, kw_only=True):
         return frozenset(run.folder for entry in self.entries for run in entry.runs if run.folder)
 
     def list_symptoms(self, before: str | None = None) -> set[str]:
-        """Return the symptoms of a hunt's failed trials.
+        """Return the names of the failures that this hunt's trials have shown.
 
         If `before` is the directory of a trial's run, include only the trials that were checked before it.
         """
@@ -339,7 +341,10 @@ class RecordWriter:
 
 
 def create(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> RecordWriter:
-    """Add a night and the hunts of its plan to the store. Raises StoreError."""
+    """Create a new night in the store at `root`, and return the writer of its record. Raises StoreError.
+
+    `hunts` has the records of the hunts that the night's plan includes. Each gets a subdirectory.
+    """
     folder = store.create_timestamped_directory(root / FOLDER)
     for number, hunt in enumerate(hunts, 1):
         directory = folder / _HUNTS / f"{number:05}"

@@ -41,9 +41,9 @@ def is_inside(path: Path, directory: Path) -> bool:
 
 
 def may_open_path(path: Path, directory: Path) -> bool:
-    """Return whether `path` may be opened, given that it might be a symbolic link.
+    """Return whether `path`, after following symbolic links, is inside `directory` and so may be opened.
 
-    It may if it resolves to a place inside `directory`, or if `allow_external_symlinks` allows all links.
+    While `allow_external_symlinks` is in effect, any path may be opened.
     """
     return _is_trusted or is_inside(path, directory)
 

@@ -20,9 +20,10 @@ FILE = "protocol.jsonl"
 class ProtocolEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """One event in a node's protocol trace. There are four types, and each sets different fields.
 
-    A change of Raft state sets `role`, `term` and the log's fields. A sent message sets `to`, `about`, `says`
-    and `arrived`. A change in the node's view of another node sets `member`. The end of the node's process
-    sets `ended`.
+    - A change of Raft state sets `role`, `term`, and the fields that describe the Raft log.
+    - A sent message sets `to`, `about`, `says` and `arrived`.
+    - A change in the node's view of another node sets `member`.
+    - The end of the node's process sets `ended`.
     """
 
     at: float

@@ -11,7 +11,10 @@ from splitbrain.harness.worlds import Cluster, SetupError
 
 
 class RecordedSystem(System):
-    """An adapter that only returns the recorded promise and time bounds. It cannot be started."""
+    """A stand-in for the adapter of a stored run, for checking that run again. It cannot start any node.
+
+    It returns the promise and the time bounds that the run's test.json records.
+    """
 
     def __init__(self, name: str, workload: str, said: DeclaredPropertiesRecord) -> None:
         self.name = name

@@ -38,8 +38,10 @@ FORMAT = formats.TEST
 
 
 class FaultChartStyleRecord(msgspec.Struct, kw_only=True):
-    """How charts draw one type of fault: a shaded band from an operation named in `start` to the next one in
-    `stop`."""
+    """The style in which charts draw one type of fault, as a shaded band.
+
+    `start` and `stop` list the nemesis operations that begin and end the band.
+    """
 
     name: str
     start: list[str]
@@ -74,7 +76,8 @@ class VerdictSettingsRecord(msgspec.Struct, kw_only=True):
 
 
 class TestRecord(Spec, frozen=True, kw_only=True):
-    """test.json: the run's `Spec`, how to repeat the run, and what its verdict depends on."""
+    """The contents of test.json: a run's `Spec`, the command that repeats it, and the facts needed to check
+    it."""
 
     __test__ = False  # otherwise pytest would collect this class as a test
 

@@ -100,10 +100,10 @@ def _list_safety_symptoms(results: Results) -> list[str]:
 
 
 def _get_violation_symptom(problem: ProblemRecord) -> str:
-    """Return the short failure name for a violation that was detected while the run was in progress.
+    """Return a short name, such as "Leader completeness", for a violation that was detected during the run.
 
-    The name is derived from the problem's message. That comes from an online checker ("event 12: Stale read
-    on key r3, ...") or from the simulator ("Leader completeness: ...").
+    The name is taken from the start of the problem's message. An online checker writes messages like "event
+    12: Stale read on key r3, ...", and the simulator writes ones like "Leader completeness: ...".
     """
     match = re.match(r"(?:event \d+: )?(.*?)(?: on key |, |:|$)", problem.message)
     assert match is not None  # it matches everything
@@ -111,7 +111,10 @@ def _get_violation_symptom(problem: ProblemRecord) -> str:
 
 
 def _list_crash_and_recovery_symptoms(results: Results) -> Iterator[str]:
-    """Yield the symptoms of crashes and of a failure to recover."""
+    """Yield a short failure name for each crash in the run, and one if the system did not recover.
+
+    A failure to recover is ignored if the machine was overloaded.
+    """
     for problem in results.problems:
         if problem.kind == "crash":
             yield f"{CRASHED}: {_describe_exit(problem)}"

@@ -23,7 +23,8 @@ def collect_versions() -> dict[str, str]:
 
 @cache
 def _describe_checkout() -> dict[str, str]:
-    """Return `{CHECKOUT: commit}` for the current directory's Git checkout, or `{}` if there is none.
+    """Return `{"checkout": commit}` for the Git repository in the current directory, or `{}` if there is
+    none.
 
     The commit serves as the version of the user's own system.
     """
@@ -39,9 +40,10 @@ def _describe_checkout() -> dict[str, str]:
 
 
 def _run_git(*arguments: str) -> str | None:
-    """Return git's output, or None if it fails.
+    """Run git with these arguments, and return its output, or None if it fails.
 
-    The repository may have arrived in an archive with a scenario, so its hooks and remotes are turned off.
+    Hooks and access to remotes are turned off, because the repository may be untrusted. For example, it may
+    have come in the same archive as a scenario.
     """
     try:
         done = subprocess.run(

@@ -18,7 +18,7 @@ from splitbrain.harness.systems import Options, Reads
 
 
 class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The run settings that `Spec`, a sweep's `Plan` and `Scenario` have in common."""
+    """The run settings that `Spec`, `SweepPlan` and `Scenario` have in common."""
 
     system: str = "proconsul"
     agent: list[str] | None = None
@@ -42,12 +42,14 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The event that each fault waits for (`nemesis.moments`). If empty, faults follow their schedule."""
 
     def shared(self) -> dict[str, Any]:
-        """Return the fields of `BaseSpec` as keyword arguments, for constructing another of its
-        subclasses."""
+        """Return the fields that `BaseSpec` defines as a dict, as in `Scenario(**spec.shared(), ...)`."""
         return {name: getattr(self, name) for name in BaseSpec.__struct_fields__}
 
     def options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
-        """Return the `Options` that are passed to the system's adapter."""
+        """Build the `Options` that are passed to the system's adapter, for a cluster of `nodes`.
+
+        Set `adopted` if the cluster is already running because another tool started it.
+        """
         return Options(
             nodes=tuple(nodes),
             servers=self.servers,

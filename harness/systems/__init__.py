@@ -154,7 +154,7 @@ class MembershipBounds:
 class Exemption:
     """A fault after which a system's documentation permits the loss of acknowledged writes.
 
-    It limits a promise through `Promise.unless`:
+    Pass it to a `Promise` as `unless`, to make an exception to that promise:
 
         Promise("Writes are durable", unless=(Exemption("power cut", "Manual: fsync=off"),))
     """
@@ -214,8 +214,10 @@ class Promise:
 
     @property
     def is_unconditional(self) -> bool:
-        """Whether the system gives this promise without exceptions. If so, a checker can never excuse a
-        violation with the verdict `allowed`."""
+        """Whether the system guarantees this promise in all cases.
+
+        A violation of such a promise never gets the lenient verdict `allowed`.
+        """
         return self.given and self.durable_reads and not self.unless
 
     @property
@@ -261,7 +263,8 @@ class System(Protocol):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         """Return the system's promise for each workload that it supports, by the workload's name.
 
-        The harness skips an unlisted workload and reports that, or refuses to run if the user named it.
+        The harness skips the other workloads, and says so. If the user asks for one of them by name, it
+        refuses to run.
         """
         ...
 
@@ -366,7 +369,8 @@ class System(Protocol):
         return None
 
     def fault_seconds(self, options: Options) -> float:
-        """Return how many seconds the unaffected nodes need to fail over and serve some requests.
+        """Return how many seconds a fault should last, so that the system can fail over and serve some
+        requests.
 
         Each fault lasts at least this long if the time limit allows it. The default, 4, suits an election
         that takes 1 to 2 seconds.

@@ -102,8 +102,9 @@ class Watching(Protocol):
 class Revisioned(Protocol):
     """A client for the workload `revisions`. Its store keeps past versions and streams changes, as etcd does.
 
-    A revision is a positive number that identifies one write to the store. Revisions may have gaps, unless
-    the promise's model ends in ",dense". A client has at most one watch at a time.
+    A revision is a positive number that identifies one write to the store. Revisions may have gaps. To
+    promise consecutive revisions, append ",dense" to `Promise.model`. A client has at most one watch at a
+    time.
     """
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
@@ -324,7 +325,8 @@ class Queueing(Protocol):
     async def dequeue(self, queue: str) -> Any:
         """Remove an element from the queue and return it, or return None if the queue is empty.
 
-        If an element arrived and its acknowledgement is in doubt, raise `Indeterminate(received=element)`.
+        If the client received an element, but does not know whether the server got its acknowledgement, raise
+        `Indeterminate(received=element)`.
         """
         ...
 
@@ -430,8 +432,8 @@ class Electing(Protocol):
     async def lead(self, name: str, seconds: float) -> int:
         """Become or remain the leader of the election `name`, and return the term.
 
-        No other client may lead until `seconds` after this call began. A new leader's term is greater than
-        all earlier ones. Raises `Refused` if another client leads.
+        The leadership lasts for at least `seconds`, counted from the start of this call. A new leader's term
+        is greater than all earlier ones. Raises `Refused` if another client leads.
         """
         ...
 

@@ -78,9 +78,9 @@ def build_proconsul_promises(
 def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
     """Return the promises of HashiCorp's Consul, by workload name.
 
-    The result starts from proconsul's promises. A promise that Consul's documentation does not give is
-    weakened, or marked as `given=False`. `bounds` has the time bounds of gossip, or is None if they are
-    unknown.
+    They are mostly the same as proconsul's. Where Consul's documentation guarantees less, a promise is
+    weakened, or is marked as only assumed (`Promise.given` is False). `bounds` has the time bounds of gossip,
+    or is None if they are unknown.
     """
     promised = _build_common_promises(options, bounds, None)
     if options.reads == "consistent" and options.datacenters == 1:
@@ -189,8 +189,8 @@ def _describe_discovery_promise(bounds: MembershipBounds, *, fresh: bool) -> str
 def _build_blocking_query_promise(options: Options, sentence: str) -> Promise:
     """Build the promise for a workload that uses blocking queries.
 
-    Its text is `sentence`, plus a statement on whether the queries' index can decrease in the read mode
-    `options.reads`.
+    Its text starts with `sentence`. A second sentence says whether the index that a query returns can
+    decrease, which depends on the read mode `options.reads`.
     """
     order = {
         "consistent": "The index does not go back.",

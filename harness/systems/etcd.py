@@ -140,7 +140,8 @@ class Etcd(System):
 
     @cached_property
     def _alternating_learner_flags(self) -> Iterator[bool]:
-        """An iterator that alternates True and False, so that every other replacement joins as a learner."""
+        """An iterator that says whether the next new member joins as a learner. It alternates True and
+        False."""
         return cycle((True, False))
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
@@ -363,9 +364,9 @@ class Etcd(System):
     async def _await_peers_ready(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wait until the other members are ready for `node` to join, but at most JOIN_SECONDS.
 
-        They are ready if a majority responds, and each one that responds lists all members. A new member
-        fetches the member list from any peer, and exits if it is incomplete. A peer that has just started has
-        an incomplete list.
+        They are ready if a majority responds, and each one that responds lists all members. The wait is
+        needed because a peer that has just started has an incomplete member list. A new member exits if it
+        fetches such a list.
         """
         others = [one for one in options.nodes if one != node]
         deadline = asyncio.get_running_loop().time() + JOIN_SECONDS
@@ -510,7 +511,10 @@ def _convert_settings_to_flags(options: Options) -> dict[str, str]:
 
 
 def _is_fsync_disabled(options: Options) -> bool:
-    """Return whether `unsafe-no-fsync` is on: as a flag of the agent, in its environment, or as a setting."""
+    """Return whether etcd runs with `unsafe-no-fsync`.
+
+    That may be a setting, or a flag or an environment variable in the `--agent` command.
+    """
     words = [
         *(options.agent or ()),
         *(f"{name}={value}" for name, value in _convert_settings_to_flags(options).items()),

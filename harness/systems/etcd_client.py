@@ -33,8 +33,8 @@ Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWrite
 class EtcdKV(EtcdPermissions):
     """One client's connection to one etcd member. Values are stored as JSON.
 
-    `connect` opens a separate connection for each watch. `tokens` caches the authentication token of each
-    user. With None, the client never logs in.
+    Each watch needs its own connection, which the callback `connect` opens. `tokens` caches the
+    authentication token of each user. If `tokens` is None, the client never logs in.
     """
 
     def __init__(

@@ -10,10 +10,9 @@ from splitbrain.harness.systems.search import SearchSpace, Setting
 
 
 def _build_experimental_setting(name: str, *values: str) -> Setting:
-    """Return a `Setting` for an experimental etcd flag.
+    """Return a `Setting` for an etcd flag that some versions call `experimental-<name>`.
 
-    The setting is optional, because some versions lack the flag. It has the alias `experimental-<name>`,
-    which other versions use.
+    The setting is optional, because some versions lack the flag altogether.
     """
     return Setting(name, values, optional=True, aliases=(f"experimental-{name}",))
 

@@ -44,8 +44,11 @@ class KnownResult:
     """Whether the run is quick and reliable enough for every change."""
 
     def matches(self, results: _RunResults) -> bool:
-        """Return whether a run reproduced this result: it has the expected outcome, and its summary or
-        evidence contains the text `shown`."""
+        """Return whether a run reproduced this known result.
+
+        The run must have the outcome `self.expected`, and its summary or evidence must contain the text
+        `self.shown`.
+        """
         texts = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
         return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in texts)
 

@@ -163,7 +163,8 @@ def _describe_error(error: PyMongoError) -> str:
 def _convert_errors_to_refused() -> Iterator[None]:
     """Raise Refused for any driver error in the block.
 
-    Use it for a read, or for a statement in a transaction that is not committed after an error.
+    Use it where an error guarantees that nothing was changed: for a read, or for a statement whose failure
+    makes the caller abort its transaction.
     """
     try:
         yield

@@ -76,8 +76,10 @@ def get_setting(options: Options, name: str) -> str:
 
 
 def build_flags(options: Options) -> list[str]:
-    """Convert the run's settings to command-line flags of mongod, omitting the settings that are not meant as
-    flags."""
+    """Convert the run's settings to command-line flags of mongod.
+
+    The adapter's own settings (`OWN`) and those of the replica set (`config.*`) are left out.
+    """
     found = []
     for name, value in {**_DEFAULTS, **(options.extra or {})}.items():
         if name.startswith(_PARAMETER):
@@ -88,7 +90,10 @@ def build_flags(options: Options) -> list[str]:
 
 
 def build_replica_set_config(options: Options) -> dict[str, Any]:
-    """Return the fields of a replica set's configuration that the settings ask for."""
+    """Convert the settings named `config.FIELD` to fields of a replica set's configuration.
+
+    For example, `config.settings.chainingAllowed=false` gives `{"settings": {"chainingAllowed": False}}`.
+    """
     config: dict[str, Any] = {}
     for name, text in {**_DEFAULTS, **(options.extra or {})}.items():
         if name.startswith(_CONFIG):

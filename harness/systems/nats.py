@@ -134,7 +134,8 @@ class Nats(System):
     async def _create_streams(self, cluster: Cluster, options: Options, log: Mapping[str, Any]) -> Any:
         """Create the work queues, the bucket and the log stream, and return the log stream's configuration.
 
-        It retries, because a new leader may not know its peers' capacity yet. Raises SetupError.
+        `log` has extra fields for that configuration. Failed attempts are retried, because a new leader may
+        not know its peers' capacity yet. Raises SetupError if they keep failing.
         """
         deadline = time.monotonic() + _CREATION_SECONDS
         client = await self.kv(cluster, options, options.nodes[0])
@@ -202,7 +203,10 @@ class Nats(System):
         return options.nodes
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """Return the size of each stream, with its last sequence number as the version."""
+        """Return a summary of the node's streams, for comparison with the other nodes.
+
+        It maps each stream's name to its size (the value) and its last sequence number (the version).
+        """
         from splitbrain.harness.history import Versioned
 
         sizes = await NatsAdmin(cluster, options).fetch_stream_sizes(node)

@@ -95,11 +95,10 @@ class NatsAdmin:
         return max(named, key=named.count) if named else None
 
     async def fetch_stream_sizes(self, node: str) -> dict[str, tuple[str | None, int]]:
-        """Return, by stream name, the size (as text) and the last sequence number of the node's replica of
-        each stream.
+        """Map each stream's name to its size (as text) and its last sequence number on this node.
 
-        For a stream that is not placed on this node, return the values of the leader's replica. A comparison
-        of the nodes then finds only differences between real replicas.
+        If the node is not meant to have a replica of a stream, the leader's values are used. That way, the
+        missing replica does not count as a difference between the nodes.
         """
         views = await self._fetch_replicas()
         if node not in views:
@@ -169,7 +168,7 @@ class NatsAdmin:
                     await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
 
     async def transfer_leadership_to(self, node: str) -> bool:
-        """Try to make the node the leader of the stream in use, and return whether it is.
+        """Try to make the node the leader of the workload's stream, and return whether that succeeded.
 
         Older servers cannot be told which successor to prefer, so each leader is made to step down until the
         node is elected.
@@ -207,8 +206,8 @@ class NatsAdmin:
     async def _change_and_restore_replica_count(self, node: str) -> None:
         """Change the number of replicas of the workload's stream, and then change it back.
 
-        The temporary number is five or the number of nodes, whichever is less. If the stream already has that
-        many replicas, it loses one instead.
+        The stream grows to five replicas, or to one per node in a smaller cluster. If it is that large
+        already, it shrinks by one replica instead.
         """
         leading = await self._require_redundant_replicas()
         count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))

@@ -62,10 +62,10 @@ class NatsClient:
     # --- Administration
 
     async def create_streams(self, replicas: int, direct: bool, log: Mapping[str, Any] | None = None) -> Any:
-        """Create the work queues, the key-value bucket and the log stream.
+        """Create the work queues, the key-value bucket and the log stream, each with `replicas` replicas.
 
-        `log` has extra fields for the log stream's configuration. Returns that configuration as the server
-        reports it.
+        `direct` lets any replica serve reads of the bucket. `log` has extra fields for the log stream's
+        configuration. Returns that configuration as the server reports it.
         """
         from nats.js.api import ConsumerConfig
 

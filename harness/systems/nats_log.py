@@ -109,8 +109,8 @@ class LogStreamClient:
     async def _create_consumer(self) -> str:
         """Create a consumer of the log stream, and return its name.
 
-        If the connected server has a replica, the consumer should be on that server. NATS places consumers at
-        random, so this retries for a limited time until it is.
+        If the connected server has a replica of the stream, try to place the consumer on that server. NATS
+        chooses a server at random, so a misplaced consumer is deleted and created again, for a limited time.
         """
         from nats.js.api import AckPolicy, ConsumerConfig
 

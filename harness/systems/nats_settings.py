@@ -146,7 +146,10 @@ def find_unsupported_setting(options: Options) -> str | None:
 
 
 def render_config(options: Options, *, name: str, address: str, routes: Sequence[str], store: str) -> str:
-    """Return the configuration file of one server."""
+    """Return the text of the configuration file for the server `name`, which listens on `address`.
+
+    `routes` has the addresses of the servers to connect to, and `store` is the data directory.
+    """
     settings = {key: _quote(value) for key, value in _select_server_settings(options).items()}
     settings |= {
         key: json.dumps(value) for key, value in _build_base_settings(name, address, routes, store).items()

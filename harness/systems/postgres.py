@@ -228,7 +228,11 @@ def _list_exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
 
 
 async def open_client(cluster: Cluster, options: Options, node: str, primary: str) -> Any:
-    """Open a workload's client on the node. `primary` is the libpq connection string for its writes."""
+    """Open a workload's client for the node.
+
+    The client writes to the server at the libpq connection string `primary`. It also reads from there, unless
+    the run uses stale reads, which go to `node`.
+    """
     from splitbrain.harness.systems.postgres_client import PostgresClient  # its library may be missing
 
     near = f"host={cluster.address(node)}" if options.reads == "stale" else primary

@@ -21,9 +21,11 @@ _INSERT = "INSERT INTO kv VALUES (%(key)s, %(value)s)"
 class PostgresClient:
     """A workload's client of PostgreSQL. It implements `KV`, `Interactive`, `UniqueIds` and `Counting`.
 
-    Writes go to `primary` and reads go to `near`, which are libpq connection strings. A transaction stays on
-    the server of its first statement. `commit` sets `synchronous_commit`; None keeps the server's value.
-    `postgres_settings` describes `write` and `think_ms`.
+    `primary` and `near` are the libpq connection strings for writes and for reads. A transaction stays on the
+    server of its first statement.
+
+    `commit` is the value for `synchronous_commit`, or None to keep the server's. `write` selects the SQL that
+    writes a row, and `think_ms` is the longest pause inside a transaction (see `postgres_settings`).
     """
 
     def __init__(
@@ -137,8 +139,10 @@ class PostgresClient:
 
 
 class PostgresAdminSession:
-    """A database session that the adapter uses for status queries and maintenance. `parameters` is passed to
-    libpq as `options`."""
+    """A database session that the adapter uses for status queries and maintenance.
+
+    `parameters` has server options for the session, in the form "-c name=value".
+    """
 
     def __init__(self, address: str, parameters: str = "") -> None:
         self._connection = _connect(f"host={address}", parameters)

@@ -107,7 +107,7 @@ def is_parameter_off(command: Sequence[str], parameter: str) -> bool:
 
 
 def build_initdb_flags(options: Options) -> list[str]:
-    """Return the flags of initdb that the settings ask for, without their dashes."""
+    """Convert the run's settings to flags of initdb, without their dashes, such as "data-checksums"."""
     flags = [f"wal-segsize={get_wal_segment_megabytes(options)}"]
     return flags + ["data-checksums"] * (get_setting(options, "data_checksums") == "on")
 

@@ -236,7 +236,8 @@ class Hub:
         """Return the error message to show for a program that exited or hung before it was ready.
 
         If a program has violated Maelstrom's protocol, the message describes that violation. Otherwise it is
-        `failure`, with a hint about node numbering unless the nodes are already numbered from n0.
+        the text `failure`. If the first node's ID is not n0, a hint is added, because some programs assume
+        that it is.
         """
         if self._mistake or self.settings.first == "n0":
             return self._mistake or failure

@@ -35,16 +35,15 @@ class MessageNotification(msgspec.Struct):
 
 @dataclass(slots=True)
 class RelayClock:
-    """A relay's clock. `offset` is the number of seconds by which the hub's clock is ahead of it."""
+    """An estimate of the clock of one node's relay process. Add `offset` seconds to get the hub's time."""
 
     offset: float = math.inf
 
     def observe_timestamp(self, at: float, now: float) -> Moment:
-        """Update the estimate of `offset` from a relay's timestamp `at`, which reached the hub at the hub's
-        time `now`.
+        """Improve the estimate of the clock's offset with one timestamp from the relay.
 
-        Return the pair (this clock, `at`), which can be converted to the hub's time later, when the estimate
-        is better.
+        `at` is the timestamp, and `now` is the hub's time when it arrived. Return `(self, at)`, so that the
+        caller can convert the timestamp later, when the estimate is better.
         """
         self.offset = min(self.offset, now - at)
         return self, at
@@ -71,11 +70,9 @@ class MessageJournal:
             self._left_out += 1
 
     def record_delivery(self, id_: str, moment: Moment) -> None:
-        """Record the time at which a message was delivered. For a duplicated message, only the first delivery
-        counts.
+        """Record the time at which a message was delivered. For a duplicate, only the first delivery counts.
 
-        Once the journal has overflowed, it ignores the deliveries of messages whose sending it has not
-        recorded.
+        Once the journal is full, a delivery is recorded only if the message is already in the journal.
         """
         if not self._left_out or id_ in self._sent:
             self._delivered.setdefault(id_, moment)

@@ -119,11 +119,11 @@ class _LinearizableStore:
 
 
 class _SequentialStore(_LinearizableStore):
-    """A sequentially consistent key-value store. A node may read a stale state, but never an older one than
-    it read before.
+    """A sequentially consistent key-value store.
 
-    A request that would modify the stale state is run on the newest state instead. A failed cas and a write
-    of the same value modify nothing, so they leave the node's view stale.
+    Each request first runs on a random recent state, but never on an older one than its node saw before. If
+    the request would change a value, it runs again on the newest state. A failed cas, or a write of the same
+    value, changes nothing, so the node's view stays stale.
     """
 
     def __init__(self) -> None:
