@@ -52,9 +52,9 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     """Build the runnable `Test` that a record describes. Raises `registry.UnknownName` or
     `nemesis.NemesisError`.
 
-    With `from_record`, the adapter and the world are not loaded: their promise, time bounds and capabilities
-    are read from the record instead. That imports no module that the record names, so it is safe for an
-    untrusted record.
+    With `from_record`, the adapter and the world are not loaded. The system's promise and time bounds, and
+    the world's capabilities, are read from the record instead. No module that the record names is imported
+    then, so this is safe for an untrusted record.
     """
     from splitbrain import nemesis
     from splitbrain.harness import registry
@@ -147,11 +147,11 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
 
 
 def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
-    """Ask the world's hosts which optional faults they support.
+    """Ask the world's hosts which optional faults they support. Raises SetupError.
 
-    Return the answer as values for two `TestRecord` fields: `besides` lists the supported capabilities, and
-    `forbidden` gives the reason for each unsupported one. Return `{}` if the world has fixed capabilities, or
-    if `nemesis` needs no optional one. Raises SetupError.
+    Return a dict that sets two fields of a `TestRecord`. Its key "besides" lists the supported capabilities,
+    and its key "forbidden" maps each unsupported one to the reason. Return `{}` if the world's capabilities
+    do not depend on its hosts, or if `nemesis` needs no optional capability.
     """
     from splitbrain.harness.worlds import HostDependentWorld
 
@@ -200,7 +200,10 @@ def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Worklo
 
 
 def _build_stub_adapter(record: TestRecord, chosen: Workload) -> System:
-    """Return a stub adapter that reports the promise and time bounds stored in the record."""
+    """Return a stand-in for the system's adapter, built from the record alone.
+
+    The stand-in reports the stored time bounds, and the stored promise for the workload `chosen`.
+    """
     from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
 
     assert record.said is not None
@@ -249,8 +252,10 @@ def collect_declared_properties(test: Test, world: World) -> DeclaredPropertiesR
 
 
 def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
-    """Collect the settings of the test's script and nemesis that affect the verdict, for storing in
-    test.json."""
+    """Collect the test's settings that affect its verdict, for storing in test.json.
+
+    Examples are whether the run ends with final reads, and which kinds of fault must take effect.
+    """
     return VerdictSettingsRecord(
         final=test.script is None or test.script.final,
         safety_only=test.nemesis.safety_only,

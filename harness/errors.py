@@ -56,10 +56,9 @@ class Unanswered(Indeterminate):
 
 
 class ClientError(Exception):
-    """An error that reports an unexpected failure of a client which runs in a separate process.
+    """An unexpected failure of a client that runs in a separate process, inside the cluster's network.
 
-    Such a process runs inside the cluster's network. If the client raised an exception, the message gives the
-    exception's type and location.
+    If the client raised an exception, the message gives the exception's type and location.
     """
 
 

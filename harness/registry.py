@@ -121,11 +121,11 @@ def has_protocol_methods(named: object, protocol: type) -> bool:
 
 
 def import_class(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
-    """Import and return a class, given its location in the form `module:Class`.
+    """Import and return the class at `target`, which has the form `module:Class`. Raises UnknownName.
 
-    The location is `target`, or `name` if there is no `target`. Error messages refer to the class by `kind`
-    and `name`, as in "system 'etcd'". With `search_here`, the module is also looked for in the current
-    directory, which stays on `sys.path` if it has the module. Raises UnknownName if the import fails.
+    `target` defaults to `name`. Error messages refer to the class by `kind` and `name`, as in "system
+    'etcd'". With `search_here`, the current directory is searched too. If the module is found there, the
+    directory stays on `sys.path`.
     """
     module_name, _, class_name = (target or name).partition(":")
     here = os.getcwd()

@@ -85,10 +85,11 @@ def suggest_model_for_non_register_history(history: History) -> str | None:
 def _list_suitable_models(
     history: History, used: set[str], functions: Mapping[str, Collection[str]]
 ) -> list[str]:
-    """Return the `--model` names that could check this history, the best guess first.
+    """Return the names of the models that could check this history, the best guess first.
 
-    `used` has the history's types of operation, such as "read". `functions` maps each name to the types that
-    it supports. A name is listed if it supports all types in `used`, and suits the history's values.
+    `used` is the set of operations that occur in the history, such as {"read", "write"}. `functions` maps
+    each model's name to the operations that the model supports. A model is listed if it supports all
+    operations in `used`, and suits the history's values.
     """
     names = [name for name in functions if used.issubset(functions[name])]
     values = (op.value for op in history.ops if op.type == "ok" and op.f in ("read", "txn"))

@@ -280,9 +280,9 @@ def _list_supported_operations(model: str) -> Collection[str]:
 def _choose_default_model(history: History) -> str:
     """Return the name of the model to use when `--model` is not given.
 
-    The result is `kv` for a history of gets and appends, and otherwise the register model. A history of only
-    gets and puts gets the register model, because the reader has already renamed those operations to reads
-    and writes.
+    The default is the register model. The `kv` model is chosen instead if the history has `get` operations,
+    and `kv` supports all its operations. That does not apply to a history with only `get` and `put`, because
+    those were renamed to `read` and `write` when the file was loaded.
     """
     functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
     return "kv" if functions and functions <= set(_list_supported_operations("kv")) else _DEFAULT_MODEL

@@ -140,8 +140,10 @@ def interrupt_on_sigterm(number: int, frame: FrameType | None) -> None:
 
 
 def plan_night(options: Options, path: Path | None) -> NightRecord:
-    """Read the plan file, and return a new `NightRecord` with its runs but without its hunts. Raises
-    PlanError."""
+    """Read the plan file, and return a new `NightRecord` with the planned runs.
+
+    Raises PlanError if the plan is invalid, or if it has hunts, which pytest cannot run.
+    """
     from splitbrain.harness.night.plan import PlanError
 
     night, hunts = _plan_night_and_hunts(options, path)
@@ -201,8 +203,8 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
 def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
     """Raise TrustRequired if resuming these entries of a stored night requires the `--trust` flag.
 
-    The flag is required if, for example, an entry chooses machines or names untrusted code. Raises
-    WrongOption or UnknownName if an entry is invalid.
+    For example, the flag is required if an entry has an option such as `--hosts`, or names untrusted code.
+    Raises WrongOption or UnknownName if an entry is invalid.
     """
     import msgspec
 

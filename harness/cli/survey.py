@@ -213,11 +213,12 @@ def _list_problem_and_verdict_summaries(results: Results) -> Iterator[str]:
 
 
 def save_row(new: SurveyRow, root: Path, table: Path) -> None:
-    """Save the row in the store's survey file, and rewrite the survey table in the Markdown file `table`.
+    """Save the row `new` in the store's survey file, and rewrite the survey table in the Markdown file
+    `table`.
 
-    If `table` is inside the store, each row links to the runs' HTML reports. A reader of a table outside the
-    store cannot reach those reports, so short reports are written to a second Markdown file beside `table`,
-    and linked instead.
+    If `table` is inside the store, each row links to the HTML reports of its runs. Otherwise those reports
+    may be out of the reader's reach. Each row then links to a short report in a second Markdown file, which
+    is written beside `table`.
     """
     stored = {(row.system, row.known.run): row for row in _read_rows(root)}
     if new.runs or (new.system, new.known.run) not in stored:

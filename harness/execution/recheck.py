@@ -40,7 +40,8 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
 def suggest_trust_flag(directory: Path, record: TestRecord) -> list[str]:
     """Return `["--trust"]` if `splitbrain check` would refuse this run without that flag, and otherwise `[]`.
 
-    Use it only to suggest a command for a run that the user has just made.
+    The result is meant for a command that is suggested to the user. Call this only for a run that the user
+    has just made, because other runs may not deserve trust.
     """
     return trust.list_trust_flag_if_required(
         lambda: _should_import_user_code(directory / "test.json", record)

@@ -128,8 +128,8 @@ class ClusterCondition:
     def find_connected_components(self, nodes: Iterable[str]) -> Iterator[frozenset[str]]:
         """Yield each group of running nodes that are connected, directly or through other nodes.
 
-        A link that works in either direction connects two nodes. Yield nothing while a fault with unknown
-        effects is active (`vague`).
+        Two nodes are connected if their link works in at least one direction. Yield nothing while a fault
+        with unknown effects is active.
         """
         left = [] if self.vague else self.list_running_nodes(nodes)
         while left:
@@ -209,9 +209,10 @@ def _iter_fault_operations_with_state(
 
 
 def describe_target(value: Any) -> str | None:
-    """Return a label for what a fault was aimed at, such as "leader", or None if its value has no target.
+    """Return a label for a fault's target, such as "leader", or None if the fault has no target.
 
-    A variant of the fault is added in parentheses. For example, "one (rotten)" is disk rot on one node.
+    `value` is the value of the fault's operation in the history. If the fault has several variants, the label
+    names the variant in parentheses: "one (rotten)" is disk rot on one node.
     """
     if not isinstance(value, Mapping) or not isinstance(target := value.get("target"), str):
         return None
@@ -220,12 +221,12 @@ def describe_target(value: Any) -> str | None:
 
 
 def has_effect(value: Any) -> bool:
-    """Return whether a fault affected anything. `value` is the value with which its start completed.
+    """Return whether a fault affected anything. `value` is the result of the operation that started it.
 
-    A fault has no effect if, for example, its target was already down, or had no data to damage or no
-    connection to reset. A crash point has an effect if a node reached it, or if the leader was killed to
-    cause an election. A resource limit has one if a node hit the limit. A disk fault has none on a node that
-    never wrote to its disk.
+    For example, a fault has no effect if its target was already down, had no data to damage, or had no
+    connection to reset. A disk fault has no effect on a node that never wrote to its disk. A resource limit
+    has an effect only if a node hit the limit. A crash point has an effect only if a node reached it, or if
+    the leader was killed to cause an election.
     """
     if not isinstance(value, Mapping):
         return True
@@ -315,8 +316,10 @@ def _has_lasted_long_enough_to_matter(fault: Fault, known: Iterable[ClusterCondi
 
 
 def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
-    """Yield (time in nanoseconds, leader) for each entry in the `leaders` field of `value`, the result of a
-    fault's stop operation."""
+    """Yield (time in nanoseconds, new leader) for each change of leader that the nemesis recorded.
+
+    `value` is the result of an operation that stopped a fault. It lists the changes in its "leaders" field.
+    """
     changes = value.get("leaders") if isinstance(value, dict) else None
     for change in changes if isinstance(changes, list | tuple) else ():
         match change:
@@ -325,10 +328,11 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
 
 
 def _copy_fault_with_end_time(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
-    """Return a copy of `fault` that ends at the time of `begun`, the invocation of the operation that stopped
-    it.
+    """Return a copy of `fault` whose end time is set.
 
-    The fields named in STOP_FIELDS are copied from the value of `stop_completion` into the fault's value.
+    `begun` and `stop_completion` are the invocation and the completion of the operation that ended the fault.
+    The end time is that of the invocation. What the completion reports about the fault, such as the nodes
+    that hit a limit, is added to the copy's value (see `STOP_FIELDS`).
     """
     value = fault.value
     if stop_completion is not None and isinstance(stop_completion.value, dict) and isinstance(value, dict):
@@ -354,8 +358,10 @@ def _is_fault_still_active(fault: Fault, condition: ClusterCondition) -> bool:
 def _list_leader_changes_during_fault(
     leaders: Iterable[tuple[int, str | None]], fault: Fault
 ) -> tuple[tuple[int, str | None], ...]:
-    """Return the (time, leader) pairs that fall within the fault, without those that repeat the previous
-    leader."""
+    """Return the (time, leader) pairs in `leaders` whose time lies between the fault's start and its end.
+
+    Of consecutive pairs with the same leader, only the first is returned.
+    """
     declared: list[tuple[int, str | None]] = []
     for at, node in leaders:
         if fault.begin_ns <= at <= fault.end_ns and (not declared or declared[-1][1] != node):

@@ -124,9 +124,10 @@ class _MixGenerator(msgspec.Struct, frozen=True):
 
 
 def mix(*sources: Source) -> Generator:
-    """Draw each operation from a random source, until all are exhausted. The sources receive no events.
+    """Take each operation from a randomly chosen source, until all sources are exhausted.
 
-    Unlike Jepsen's `mix`, this does not stall if the chosen source is pending: it tries the next one.
+    The sources' `update` methods are never called. If the chosen source has no operation ready, the next one
+    is tried, whereas Jepsen's `mix` would stall.
     """
     return _MixGenerator(tuple(lift(source) for source in sources))
 
@@ -209,9 +210,9 @@ def nemesis(source: Source) -> Generator:
 
 
 class _PerThreadGenerator(msgspec.Struct, frozen=True):
-    """A generator that gives each thread or process its own copy of the generator `fresh`.
+    """A generator that gives each thread, or each process, its own copy of a source generator.
 
-    A copy is created when it is first needed.
+    The field `fresh` holds the unused source. A copy is created when it is first needed.
     """
 
     fresh: Generator

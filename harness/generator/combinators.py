@@ -271,9 +271,11 @@ class _UpdateHookGenerator(GeneratorWrapper, frozen=True):
 
 
 def on_update(function: Callable[[Generator, Context, Op], Source], source: Source) -> Generator:
-    """Emit the source, and on each event replace it with `function(source, context, event)`.
+    """Emit the source's operations, and call `function(source, context, event)` for each event of the
+    history.
 
-    The source only receives the event if the function calls `source.update`.
+    The function returns the source to continue with. The source sees the event only if the function calls
+    `source.update`.
     """
     return _UpdateHookGenerator(lift(source), function)
 
@@ -367,8 +369,9 @@ def _find_step_error(step: Any, context: Context) -> str | None:
 
 
 def validate(source: Source) -> Generator:
-    """Emit the source, and raise GeneratorError if it breaks the contract or raises an exception.
+    """Emit the source's operations, and check that the source follows the rules for generators.
 
-    The run loop validates every generator.
+    The result raises GeneratorError if the source breaks a rule or raises an exception. The docstring of
+    `splitbrain.generator` lists the rules. The run loop validates every generator.
     """
     return _ValidatingGenerator(lift(source))

@@ -343,9 +343,9 @@ class SingleOperationGenerator(msgspec.Struct, frozen=True):
 
 
 class LazyListNode:
-    """A node of a lazy linked list over an iterator.
+    """A node of a linked list whose elements are taken from an iterator on demand.
 
-    The list can be read repeatedly, unlike the iterator. Cells that no generator refers to are freed.
+    Unlike the iterator, the list can be read repeatedly. Nodes that no generator refers to are freed.
     """
 
     __slots__ = ("_rest", "_source", "element")
@@ -357,7 +357,7 @@ class LazyListNode:
 
     @property
     def rest(self) -> LazyListNode | None:
-        """The next cell; None after the last element."""
+        """The next node of the list, or None if this is the last one."""
         if self._source is not None:
             self._rest = LazyListNode.from_iterator(self._source)
             self._source = None
@@ -365,7 +365,7 @@ class LazyListNode:
 
     @staticmethod
     def from_iterator(source: Iterator[Any]) -> LazyListNode | None:
-        """Return a cell with the iterator's next element, or None if the iterator is exhausted."""
+        """Return a list node with the iterator's next element, or None if the iterator is exhausted."""
         try:
             return LazyListNode(next(source), source)
         except StopIteration:
@@ -373,7 +373,10 @@ class LazyListNode:
 
 
 class IterableGenerator(msgspec.Struct, frozen=True):
-    """A generator that emits each source of an iterable in turn. Only the current source receives events."""
+    """A generator made from an iterable of operations or other generators, which it emits one after another.
+
+    Events are passed only to the element that is currently being emitted.
+    """
 
     cell: LazyListNode | None
     current: Generator | None
@@ -470,7 +473,8 @@ class GeneratorWrapper(msgspec.Struct, frozen=True):
 def replace_generator_at(
     sources: tuple[Generator, ...], index: int, source: Generator
 ) -> tuple[Generator, ...]:
-    """Return the tuple with the element at `index` replaced; the same tuple if nothing changes."""
+    """Return a copy of `sources` that has `source` at `index`. If it is there already, return `sources`
+    itself."""
     if sources[index] is source:
         return sources
     return (*sources[:index], source, *sources[index + 1 :])

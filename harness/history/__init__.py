@@ -297,11 +297,12 @@ class History:
         return [(events[i], events[i + 1] if i + 1 < len(events) else None) for i in range(0, len(events), 2)]
 
     def _pair_events(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """Match each client invocation with its completion.
+        """Match each client invocation with its completion, and return two arrays of event indices.
 
-        Return the indices of the client events sorted by process. Also return, for each event, the index of
-        the other event of its operation, or -1. A process runs one operation at a time, so its next event
-        after an invocation is the completion.
+        The first array lists the client events, sorted by process. The second has an entry for each event:
+        the other event of the same operation, or -1 if there is none.
+
+        A process runs one operation at a time, so its next event after an invocation is the completion.
         """
         clients = np.flatnonzero(self.process >= 0)
         processes = self.process[clients]
@@ -322,10 +323,11 @@ class History:
     def _find_first_malformed_event(
         self, order: NDArray[np.int64], index: NDArray[np.int64] | None
     ) -> tuple[int, str] | None:
-        """Return the position and description of the first event that makes the history malformed, or None.
+        """Return (position, reason) for the first malformed event, or None if all events are well-formed.
 
-        An example is a completion without an invocation. `order` has the client events sorted by process.
-        `index` has the events' `index` fields, or is None if those need no check.
+        An example is a completion without an invocation. `order` has the positions of the client events,
+        sorted by process. `index` has the sequence number that each event carries, which must equal its
+        position. Pass None to skip that check.
         """
         count = len(self)
         if not count:

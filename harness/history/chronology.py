@@ -61,11 +61,13 @@ def check_index_fields_match_line_order(table: EventTable, indices: list[Any]) -
 
 
 def sort_events_by_time(table: EventTable) -> None:
-    """Sort the table's events by time, in place, if they are out of order.
+    """Sort the table's events by time, in place. An event without a time gets the time of the previous event.
 
-    An event without a time gets the time of the previous event. If times go backwards within one process, or
-    go backwards while some are missing, they are dropped and the order of the file's lines is kept. In that
-    case, raises BrokenHistory if the lines and the times disagree on which operation came first.
+    The times are unusable if they decrease within one process, or if they decrease anywhere while some are
+    missing. Unusable times are discarded, and the events stay in the order of the file's lines.
+
+    Raises BrokenHistory if the times are unusable and also contradict the lines on which operation came
+    first.
     """
     untimed = table.time.count(None)
     if untimed:

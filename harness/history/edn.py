@@ -107,7 +107,7 @@ _CHARACTERS = {
 
 
 def parse_value(text: str) -> Any:
-    """Parse one value of JSON or EDN, as typed on a command line. Raises EdnError."""
+    """Parse a single value, written in JSON or in EDN, such as a command-line argument. Raises EdnError."""
     try:
         found = json.loads(text)
     except (ValueError, RecursionError):
@@ -245,11 +245,11 @@ class _LineCounter:
 
 
 def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
-    """Build an EDN set or map, depending on the opening `bracket`, from the items between the brackets.
+    """Build an EDN set or map from the parsed `items` between its brackets. The opening `bracket` says which.
 
-    Raises ValueError if a key has no value or, with `exact`, if an element or key occurs twice. Without
-    `exact`, duplicates are accepted, because different EDN values, such as a symbol and a string, may have
-    become equal in Python.
+    Raises ValueError if a key has no value. If `exact` is true, also raises it for a duplicate element or
+    key. Pass `exact=False` if parsing may have made different EDN values equal, such as a symbol and a
+    string.
     """
     if bracket == "#{":
         texts = list(map(dumps, items))

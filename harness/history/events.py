@@ -256,13 +256,13 @@ def _normalize_process(process: Any) -> int | str | None:
 
 
 def _assign_missing_processes(table: EventTable, alone: bool) -> None:
-    """Make up a process number for each operation in a file whose events name no process.
+    """Make up a process number for each operation whose events name no process.
 
     A completion is matched to the open invocation with the same function, key and value. Raises BrokenHistory
-    unless exactly one invocation matches.
+    if there is no such invocation, or more than one.
 
-    `alone` says that no client event in the file names a process. If it is false, BrokenHistory is raised,
-    because events with and without a process cannot be mixed.
+    Pass `alone=False` if some client events in the file do name a process. An event without one then raises
+    BrokenHistory, because the two kinds cannot be mixed.
     """
     has_invocations = "invoke" in table.type
     open_: dict[tuple[Any, str], list[int]] = {}
@@ -409,8 +409,8 @@ def _split_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
 def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
     """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
-    The main sign is that every read is invoked with `[key nil]`. If only some of a register's writes have
-    tuples, the result is still True, so that `_split_key_value_pairs` rejects the other writes.
+    The main sign is that every read is invoked with `[key nil]`. In a register's history, it is enough that
+    some of the writes have tuples. `_split_key_value_pairs` then reports the other writes as errors.
     """
     has_reads = False
     for at in compress(range(len(table)), map(READS.__contains__, table.f)):
@@ -460,9 +460,10 @@ def _split_key_value_pairs(table: EventTable, invocation: list[int]) -> None:
 
 
 def _is_result_without_key(table: EventTable, completion: int, invocation: int) -> bool:
-    """Return whether a completion's value is a bare result, such as 7, instead of a `[key value]` tuple.
+    """Return whether an operation was invoked with a key, but returned a bare result.
 
-    The result is False if the invocation has no key either.
+    A bare result is a value such as 7, as opposed to a `[key value]` tuple. `completion` and `invocation` are
+    the positions of the operation's events in `table`.
     """
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 

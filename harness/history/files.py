@@ -236,9 +236,10 @@ def read_decompressed(path: Path) -> bytes:
 
 
 def convert_to_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
-    """Convert a file's content to UTF-8 without byte-order marks, and with LF or CRLF line ends.
+    """Convert a file's content from UTF-8, UTF-16 or UTF-32 to UTF-8 without byte-order marks.
 
-    The input may also be UTF-16 or UTF-32. Raises BrokenHistory for archives and damaged text.
+    The result has LF or CRLF line ends. Pass `is_whole=False` if `data` is only the start of the file, and
+    may end inside a character. Raises BrokenHistory for archives and damaged text.
     """
     for magic, what in _OTHER_FILES.items():
         if data.startswith(magic):

@@ -10,7 +10,10 @@ from splitbrain.harness.history import History, encode
 
 
 def write_json(history: History, path: str | Path) -> None:
-    """Write the history as a JSON array. A keyed value becomes [key, value], as in jepsen.independent."""
+    """Write the history to `path` as a JSON array of events.
+
+    If an event has a key, its value is written as `[key, value]`, as in jepsen.independent.
+    """
     with Path(path).open("wb") as file:
         for number, op in enumerate(history.ops):
             plain = op if op.key is None else msgspec.structs.replace(op, key=None, value=[op.key, op.value])

@@ -142,9 +142,9 @@ def _check_wrapper_for_duplicate_fields(
 
 
 def _decode_documents(path: Path, data: bytes) -> tuple[_JsonStructureIndex, list[Any]]:
-    """Decode a sequence of top-level JSON values. Return the text's punctuation and the values.
+    """Decode a sequence of top-level JSON values. Raises BrokenHistory, LimitExceeded.
 
-    Raises BrokenHistory, LimitExceeded.
+    Return an index of the text's structure, which gives each object's line number, and the list of values.
     """
     outline = _build_structure_index(path, data)
     try:
@@ -198,9 +198,10 @@ def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonS
 
 
 def _locate_array(array: list[Any], document: Any) -> tuple[int, int]:
-    """Find `array` in a parsed JSON document.
+    """Find `array` inside the parsed JSON `document`, and return its position as a pair (depth, offset).
 
-    Return the nesting depth of its elements, and the number of objects at that depth that come before them.
+    The depth is the nesting depth of the array's elements. The offset is the number of JSON objects that have
+    the same depth and come before the array.
     """
     level, depth = [document], 1
     while True:

@@ -220,10 +220,10 @@ def _parse_event_type(data: Bytes, at: int) -> tuple[int, int]:
 
 @njit(cache=True, nogil=True)
 def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
-    """Parse an event's value at offset `at`.
+    """Parse the JSON value of an event, which starts at offset `at`.
 
-    Return its end offset (-1 if it is malformed), and then `kind`, `first` and `second` as in
-    `columns.Values`.
+    Return four integers. The first is the offset at which the value ends, or -1 if it is malformed. The other
+    three encode the value, as the columns `kind`, `first` and `second` of `columns.Values` do.
     """
     end = _find_integer_or_null_end(data, at)
     if end >= 0:
@@ -286,7 +286,10 @@ def _look_up_field_code(data: Bytes, start: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _find_string_end(data: Bytes, at: int) -> int:
-    """Return the end offset of the string at `at`, or -1 unless it is printable ASCII without escapes."""
+    """Return the offset just after the JSON string that starts at `at`.
+
+    Return -1 if there is no string, or if it has an escape or a character that is not printable ASCII.
+    """
     if data[at] != _QUOTE:
         return -1
     at += 1
@@ -304,7 +307,10 @@ def _is_digit(byte: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def _find_integer_end(data: Bytes, at: int) -> int:
-    """Return the end offset of the integer at `at`, or -1 unless it has 1 to 18 digits."""
+    """Return the offset just after the JSON integer that starts at `at`.
+
+    Return -1 if there is no integer, or if it has more than 18 digits.
+    """
     first = at + 1 if data[at] == _MINUS else at
     end = first
     while _is_digit(data[end]):
@@ -327,8 +333,11 @@ def _parse_integer(data: Bytes, at: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _find_number_end(data: Bytes, at: int) -> int:
-    """Return the end offset of the number at `at`, or -1 unless it has at most 18 digits on each side of the
-    point."""
+    """Return the offset just after the JSON number that starts at `at`.
+
+    Return -1 if there is no number, if it has an exponent, or if it has more than 18 digits before or after
+    the decimal point.
+    """
     first = at + 1 if data[at] == _MINUS else at
     end = first
     while _is_digit(data[end]):

@@ -147,8 +147,11 @@ def _translate_etcd_record(record: dict[Any, Any]) -> None:
 
 
 def _extract_etcd_value(value: Any) -> Any:
-    """Extract the value from a record of etcd's robustness tests. For a long value, they store only a
-    hash."""
+    """Convert a value, as etcd's robustness tests record it, to a plain value.
+
+    Those tests record a map with the fields "Value" and "Hash". A long value has only the hash, which is
+    returned in its place.
+    """
     return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
 
 

@@ -26,8 +26,8 @@ def order_by_time(
 ) -> Order:
     """Return the event indices sorted by time, with invocations first among equal timestamps.
 
-    The result is empty if the timestamps of some process decrease. Events whose order is still open are
-    sorted by process number: ascending, or descending if `other` is true.
+    Remaining ties are broken by process number: ascending, or descending if `other` is true. Return an empty
+    array if the timestamps of some process decrease.
     """
     own = np.argsort(process, kind="stable")
     same = process[own][1:] == process[own][:-1]
@@ -52,11 +52,12 @@ def order_by_time(
 def order_treating_ties_as_concurrent(
     time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8]
 ) -> Order:
-    """Return an order of the events that treats operations as concurrent if their timestamps are tied.
+    """Return the event indices, reordered so that operations with equal timestamps count as concurrent.
 
-    Wherever equal timestamps hide the true order, all invocations are moved before all completions. So
-    operations of one process may overlap in the result. The events must already be sorted by `order_by_time`.
-    The result is empty if no timestamp is ambiguous.
+    Wherever equal timestamps hide the true order, all invocations are moved before all completions. This can
+    make operations of one process overlap. Return an empty array if no timestamp is ambiguous.
+
+    The events must already be sorted by `order_by_time`.
     """
     clients = np.flatnonzero(process >= 0)
     if not len(clients):

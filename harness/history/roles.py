@@ -157,9 +157,10 @@ def _find_values_by_name(record: Mapping[Any, Any], name: str) -> list[Any]:
 
 
 def is_safe_to_ignore(name: str) -> bool:
-    """Return whether an unrecognised field with this name can be ignored if the event is otherwise complete.
+    """Return whether an unrecognised field with this name can be ignored in an event that lacks no standard
+    field.
 
-    The result is False if the name resembles a standard field, as "result" or "timestamp" do.
+    It cannot be ignored if the name resembles that of a standard field, as "result" or "timestamp" do.
     """
     plain = normalize_name(name)
     if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
@@ -396,11 +397,11 @@ class Fields:
     def _check_for_unrecognised_value_field(
         self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]
     ) -> None:
-        """Raise BrokenHistory if the values of some function, such as "write", seem to be in an unrecognised
+        """Raise BrokenHistory if a function such as "write" seems to have its values in an unrecognised
         field.
 
-        `valueless` maps each function whose events never have a value to the positions of its records.
-        `valued` does the same for the other functions.
+        Both arguments map a function's name to the positions of its records. `valueless` has the functions
+        for which no value was found in any event, and `valued` has the others.
         """
         valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
         if not valueless:

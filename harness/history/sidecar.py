@@ -81,7 +81,8 @@ def load(history: Path, warnings: list[str]) -> Events | None:
 def save(history: Path, lines: tuple[int, int], events: Events) -> None:
     """Save `events` in a cache file beside the file `history`, if the directory is writable.
 
-    `lines` is the `checksum` of that file's content, which lets `load` detect an outdated cache.
+    `lines` is the length and the CRC-32 of the history file, as `checksum` returns them. `load` uses them to
+    detect an outdated cache.
     """
     path = cache_path(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")

@@ -12,7 +12,10 @@ from splitbrain.harness.history.json_array import write_json
 
 
 def write_edn(history: History, path: str | Path) -> None:
-    """Write Jepsen's `history.edn`, one map per line. The value of a keyed operation becomes [key value]."""
+    """Write the history to `path` in the format of Jepsen's `history.edn`, with one event per line.
+
+    If an event has a key, its value is written as `[key value]`.
+    """
     with Path(path).open("w", encoding="utf-8") as file:
         for op in history.ops:
             fields = ", ".join(f":{name} {edn.dumps(value)}" for name, value in _to_jepsen_event(op).items())

@@ -86,8 +86,9 @@ class Bug:
 
     @property
     def is_inconclusive(self) -> bool:
-        """Whether this `Bug` is only a reason why runs were inconclusive, rather than a failure of the tested
-        system.
+        """Whether the runs were inconclusive, for example because their set-up failed.
+
+        Such a `Bug` is not a failure of the tested system.
         """
         return self.last.outcome not in FAILED
 
@@ -120,10 +121,11 @@ def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
 
 
 def _should_drop_inconclusive_reason(doubt: Bug, since: Sequence[RunSummary]) -> bool:
-    """Return whether the index should stop listing `doubt`, a reason why earlier runs were inconclusive.
+    """Return whether the index should stop listing a problem that made earlier runs inconclusive.
 
-    The reason is dropped if no run of the current night had it. A failed set-up is also dropped once the same
-    system has started in the same world. `since` has the runs after the reason's last occurrence.
+    `doubt` is the problem, and `since` has the runs after its last occurrence. The problem is dropped if it
+    did not occur in the current night. A set-up failure is also dropped as soon as the same system has
+    started successfully in the same world.
     """
     if not doubt.runs:
         return True
@@ -163,10 +165,10 @@ def _compute_probability_bug_stays_hidden(seen: int, tried: int, quiet: int) -> 
 
 
 def _count_passes_needed_to_confirm_fix(seen: int, tried: int, quiet: int) -> int | None:
-    """Return how many passing runs in a row it took for a bug to count as fixed.
+    """Return how many consecutive passing runs are needed for a bug to count as fixed.
 
-    The bug showed in `seen` of `tried` runs, and then stayed away for `quiet` runs. Return None if those
-    `quiet` runs are not enough.
+    The bug showed in `seen` of `tried` runs, and the following `quiet` runs passed. Return None if more than
+    `quiet` passing runs are needed.
     """
     if _compute_probability_bug_stays_hidden(seen, tried, quiet) >= CHANCE:
         return None
@@ -180,8 +182,8 @@ def _build_bug(
 ) -> Bug:
     """Build the `Bug` for one kind of failure (`symptom`) of one system, with its status after `night`.
 
-    `hits` and `tries` are indices into `runs`. `hits` has the runs that showed the symptom, and `tries` has
-    the runs that could have shown it.
+    `hits` has the indices, in `runs`, of the runs that showed the symptom. `tries` has the indices of all
+    runs that could have shown it.
     """
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False

@@ -122,9 +122,10 @@ def _describe_series(series: tuple[str, ...]) -> str:
 
 
 def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
-    """Yield a line of text for each failure symptom that is more or less frequent in `new` than in `old`.
+    """Yield a line of text for each kind of failure whose frequency differs between the runs `old` and `new`.
 
-    Only tests that both sides ran, and that showed the symptom at least once, are counted.
+    `both` has the test configurations that occur in both sets. A frequency counts only those of them in which
+    the failure occurred at least once.
     """
     shown = dict.fromkeys(
         symptom

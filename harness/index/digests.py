@@ -83,7 +83,10 @@ heal until every node serves, and "detection" the longest time until a failure w
 
 
 def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> RunSummary:
-    """Return a run's summary for runs.jsonl. `run` is its directory in the store, and `night` its night."""
+    """Return a run's summary for runs.jsonl.
+
+    `run` is the run's directory, relative to the store. `night` is the name of the night that it belongs to.
+    """
     if _is_legacy_verdict_on_allowed_stale_reads(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
     return RunSummary(
@@ -190,7 +193,7 @@ class DigestFile:
         """The digests that the file had when it was opened."""
 
     def add(self, new: Iterable[RunSummary]) -> None:
-        """Append digests to the file. Raises OSError, in which case some may have been written."""
+        """Append run summaries to the file. Raises OSError, in which case some may have been written."""
         lines = b"".join(msgspec.json.encode(one) + b"\n" for one in new)
         if not lines:
             return
@@ -241,7 +244,7 @@ _decoder = msgspec.json.Decoder(RunSummary)
 
 
 def _decode_lines(path: Path, lines: bytes) -> list[RunSummary]:
-    """Decode the lines of runs.jsonl into digests, skipping damaged lines. Raises NewerFormat."""
+    """Decode the lines of runs.jsonl into run summaries, skipping damaged lines. Raises NewerFormat."""
     try:
         found = _decoder.decode_lines(lines)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

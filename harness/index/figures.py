@@ -42,7 +42,8 @@ class MetricSeries:
 
     @property
     def earlier_values(self) -> Sequence[float]:
-        """The measured values of up to `LOOKED_BACK` nights before the last one."""
+        """The metric's recent values, without that of the last night. There are at most `LOOKED_BACK` of
+        them."""
         return [value for value in self.values[:-1] if value is not None][-LOOKED_BACK:]
 
     @property

@@ -31,7 +31,10 @@ class FailureGroup:
 
     @property
     def example_run_directory(self) -> str | None:
-        """The directory of the first run of the trial that serves as this group's example, or None."""
+        """The directory of a run that shows this group's failure, or None if there is none.
+
+        It is the first run of the group's example trial.
+        """
         return next((run.folder for run in self.example.trial_runs), None)
 
     @property

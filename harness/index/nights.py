@@ -162,9 +162,11 @@ def _list_nights_with_pages(root: Path) -> frozenset[str]:
 def _read_new_runs(
     root: Path, there: frozenset[str], known: dict[str, RunSummary]
 ) -> tuple[list[RunSummary], list[UncheckedRun]]:
-    """Read the runs in `there` that have no summary in `known`. Both are keyed by run directory.
+    """Read the runs that are not in the index yet.
 
-    Return two lists: summaries of the runs that have a verdict, and the runs that have none.
+    `there` has the directories of all runs in the store, and `known` maps the directories of indexed runs to
+    their summaries. Return two lists: summaries of the new runs that have a verdict, and the new runs that
+    have none.
     """
     new: list[RunSummary] = []
     unjudged: list[UncheckedRun] = []

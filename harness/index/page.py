@@ -28,8 +28,8 @@ _LATE = 10
 def render_night_page(view: NightView, *, within: bool, live: bool = False) -> str:
     """Render a night's overview page as HTML.
 
-    Set `within` if the page goes into the night's own directory instead of the store's root, which changes
-    its relative links. With `live`, the page polls its server for updates.
+    Links are relative to the store's root or, if `within` is true, to the night's own directory. With `live`,
+    the page polls its server for updates.
     """
     word, tone, why = words.build_headline(view)
     root, up = view.store.root, "../../" if within else ""
@@ -92,7 +92,10 @@ def _build_calendar_square(seen: StoreSnapshot, night: Night, up: str) -> Calend
 
 
 def _build_calendar_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
-    """Return the calendar's squares, one per night, grouped by month with the newest month first."""
+    """Return the calendar's squares, one per night, grouped by month with the newest month first.
+
+    `up` is the relative path from the page to the store's root, for the squares' links.
+    """
     months = [
         (f"{month[:4]}-{month[4:]}", [_build_calendar_square(seen, night, up) for night in some])
         for month, some in groupby(seen.nights, key=lambda night: night.name[:6])

@@ -212,10 +212,10 @@ def describe_bug_history(bug: Bug) -> str:
 
 
 def _describe_first_sighting(bug: Bug) -> str:
-    """Return the end of a sentence about a new bug, which names the last version or date that did not show
-    the bug.
+    """Describe when a new bug appeared, by naming the last version or date that did not show it.
 
-    An example is " with memory 1.3: 1.2 did not show it on 2026-03-04 22:00".
+    The text is appended to a sentence. An example is " with memory 1.3: 1.2 did not show it on 2026-03-04
+    22:00".
     """
     if bug.before is None:
         return ": nothing that could show it had run before"
@@ -268,9 +268,9 @@ def get_outcome_symbol(outcome: Outcome) -> str:
 
 
 def format_cell_note(cell: Cell) -> str:
-    """Return the note for a cell of the workload-by-nemesis table.
+    """Return the text under a cell's outcome in the table, such as "2 of 3 runs, failed in 4 of the last 10".
 
-    The note says how many of the night's runs had the cell's outcome, and how many recent runs failed.
+    The first part counts the night's runs that had the cell's outcome. The second counts the recent failures.
     """
     parts = []
     if len(cell.runs) > 1:

@@ -64,7 +64,8 @@ def get_cache_directory() -> Path:
 def _create_cache_directory(directory: Path) -> None:
     """Create a cache directory if it is missing. Raises OSError.
 
-    Creating one also deletes the least recently used cache directories, so that `_STATES_KEPT` remain.
+    After creating it, delete the least recently used cache directories, so that at most `_STATES_KEPT`
+    remain.
     """
     if directory.is_dir():
         return
@@ -168,8 +169,10 @@ def _hardlink_from_other_cache_directory(file: Path) -> None:
 
 @functools.cache
 def _has_unchanged_sources(module: str) -> bool:
-    """Return whether the source files on disk still match the loaded code. The answer is cached per
-    `module`."""
+    """Return whether the source files on disk still match the loaded code.
+
+    `module` only serves as the cache key, so that the files are examined once for each module that asks.
+    """
     return sources.are_sources_unchanged()
 
 

@@ -173,7 +173,7 @@ def _check_path_stays_inside(name: str) -> str:
 
 
 def _run_job(asked: bytes) -> bytes:
-    """On a Dask worker, run the JSON-encoded `Job` in `asked`, and return its `DaskJobResult` as
+    """Run one job on a Dask worker. `asked` is the `Job` as JSON. Return the `DaskJobResult` as
     MessagePack."""
     from distributed import get_worker
 

@@ -93,7 +93,7 @@ class PlanError(Exception):
     """The plan is invalid. The message gives the place and the reason."""
 
     def __str__(self) -> str:
-        """Return one line of bounded length: the message may quote any value of the file."""
+        """Return the message as one printable line. It is truncated, because it may quote a huge value."""
         text = super().__str__()
         return make_printable(text[:_MESSAGE_LENGTH_MAX]) + "..." * (len(text) > _MESSAGE_LENGTH_MAX)
 
@@ -222,9 +222,10 @@ def _check_toml_value_limits(item: object, name: str, depth: int) -> None:
 
 
 def _check_combination_limit(tables: list[dict[str, Any]], kind: str = "runs") -> None:
-    """Raise LimitExceeded if a plan's tables would expand to too many combinations of their values.
+    """Raise LimitExceeded if a plan file's TOML tables would expand to too many runs or hunts.
 
-    The combinations are only counted, not built.
+    A table expands to all combinations of its values. They are only counted here, not built. `kind` is "runs"
+    or "hunts", for the message.
     """
     total = 0
     for number, table in enumerate(tables, 1):
@@ -310,16 +311,16 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
 
 
 def _includes_simulated_world(table: dict[str, Any]) -> bool:
-    """Return whether the `world` key of a plan's table includes the simulator. `--world` is not
+    """Return whether a table of the plan file lists "sim" under its key `world`. `--world` is not
     considered."""
     return [f"--world={SIMULATED_WORLD}"] in _expand_key_to_arguments("world", table.get("world", ""))
 
 
 def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
-    """Yield a plan entry for each test whose expected result an adapter declares.
+    """Yield a plan entry for each test for which an adapter declares an expected result.
 
-    `given` has the command line's options. They filter the tests and do not override their options, because
-    an expected result holds only for its own options.
+    `given` has the options from the command line. Only tests that already have all these options are yielded.
+    A test's options are never overridden, because its expected result depends on them.
     """
     for system, known in registry.iter_known_results(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
@@ -331,10 +332,10 @@ def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecor
 
 
 def _expand_key_to_arguments(key: str, item: Any) -> list[list[str]]:
-    """Convert a key of a plan's table to a list of alternatives, each a list of command-line arguments.
+    """Convert one `key = item` line of a plan file to command-line arguments, with one list per alternative.
 
-    For example, `nodes = [3, 5]` gives `[["--nodes=3"], ["--nodes=5"]]`. The values of `setting` all apply
-    together.
+    For example, `nodes = [3, 5]` gives `[["--nodes=3"], ["--nodes=5"]]`. The key "setting" is an exception:
+    all its values go into a single list, because they apply together.
     """
     items = item if isinstance(item, list) else [item]
     if not items or any(isinstance(one, dict | list) for one in items):

@@ -248,10 +248,11 @@ class Scheduler:
         return min(possible, key=compute_priority, default=None)
 
     def _prioritize_simulated_entries_after_failure(self, over: EntryRecord) -> None:
-        """After an entry fails on real processes, schedule the simulated entries for its system and workload
-        next.
+        """If the finished entry `over` failed on real processes, give priority to the matching simulated
+        entries.
 
-        A failure in the simulator is more useful, because it can be shrunk.
+        An entry matches if it has the same system and workload. A failure in the simulator is more useful,
+        because it can be shrunk.
         """
         if over.world == SIMULATED_WORLD or over.outcome not in ("invalid", "crashed", "no liveness"):
             return

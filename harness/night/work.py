@@ -133,9 +133,9 @@ class EntryRunner:
     def _run_once(
         self, test_record: TestRecord, failed: sweep.SeedResultWithHistory | None = None
     ) -> RunRecord:
-        """Run the test once, and add the result to the entry.
+        """Run the test once, add the result to the plan entry, and return it.
 
-        If this run repeats a seed that failed in a simulator sweep, `failed` is that earlier result.
+        When rerunning a seed that failed in a simulator sweep, pass the sweep's result as `failed`.
         """
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
@@ -190,9 +190,10 @@ class EntryRunner:
     # --- In a hunt
 
     def _record_failure_after_ctrl_c(self, done: RunRecord) -> None:
-        """Keep the failure of a hunt's trial that Ctrl-C interrupted after its verdict had been written.
+        """Record a hunt trial's failure if Ctrl-C arrived after the verdict had been written.
 
-        If verdicts.json shows a failure, write the run's report, and record the outcome in `done`.
+        If the run's verdicts.json shows a failure, write the run's report, and store the outcome in the run's
+        record `done`. Otherwise do nothing.
         """
         if self._trial is None or done.folder is None:
             return

@@ -349,9 +349,10 @@ def list_option_names(command: Command = "test") -> list[str]:
 def add_options(
     add: Callable[..., Any], command: Command = "test", *, store: type[argparse.Action] | None = None
 ) -> None:
-    """Declare the options of `command` through pytest's `addoption` or argparse's `add_argument`.
+    """Declare the options of `command` by calling `add` for each one.
 
-    `store` replaces argparse's action for the options that take a single value.
+    `add` is pytest's `addoption` or argparse's `add_argument`. If `store` is given, it is the argparse action
+    for the options that take a single value.
     """
     for option in list_command_options(command):
         default = option.get_default(command)

@@ -23,8 +23,9 @@ def check_fault_count(seconds: float, interval: float | None, place: str) -> Non
     """Raise LimitExceeded if a run of `seconds` with a fault every `interval` seconds would have too many
     faults.
 
-    The limit exists because the nemesis builds its whole schedule before the run. The schedule has one fault
-    per interval, plus at most one other step per second.
+    The limit exists because the nemesis builds its whole schedule before the run. An interval counts as at
+    most one second, because the schedule may also have a step every second. `place` tells the user where the
+    numbers came from.
     """
     steps = seconds / min(interval or 1.0, 1.0)
     if not math.isfinite(steps) or steps > limits.SCHEDULE.value:

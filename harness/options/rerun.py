@@ -72,8 +72,8 @@ def build_isolated_pytest_arguments() -> list[str]:
 def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
     """Reconstruct the pytest command line from pytest's `arguments`, leaving out splitbrain's own options.
 
-    With `load_plugin`, add `-p splitbrain.harness.plugin`, so that pytest accepts those options if they are
-    appended.
+    With `load_plugin`, add `-p splitbrain.harness.plugin`, so that the caller can append splitbrain options
+    to the result.
     """
     ours = build_isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:

@@ -75,7 +75,10 @@ def build_world(options: Options) -> World:
 
 
 def find_named_hosts(options: Options) -> Sequence[str] | None:
-    """Return the hosts or containers that the options name as nodes, or None. Raises SetupError."""
+    """Return the hosts or containers that the user listed, for example with `--hosts`. Raises SetupError.
+
+    Return None if the user listed none.
+    """
     from splitbrain.harness.worlds import ConfigurableWorld
 
     chosen = build_world(options)
@@ -83,7 +86,7 @@ def find_named_hosts(options: Options) -> Sequence[str] | None:
 
 
 def is_using_running_cluster(options: Options) -> bool:
-    """Return whether the options name nodes on which the system already runs."""
+    """Return whether the options select an existing cluster, which another tool has started."""
     from splitbrain.harness.worlds import AdoptingWorld
 
     chosen = build_world(options)
@@ -144,8 +147,8 @@ def build_spec(options: Options, workload: str, nemesis: str) -> Spec:
 def build_test_record(options: Options, workload: str, nemesis: str) -> TestRecord:
     """Build the `TestRecord` of a run that starts now.
 
-    The record has the run's `Spec`, its start time, and the faults that its hosts support. Raises WrongOption
-    if the hosts have to be asked for those and do not respond.
+    The record has the run's `Spec`, its start time, and the faults that its hosts support. Finding those
+    faults may require contacting the hosts. Raises WrongOption if that fails.
     """
     from splitbrain.harness import assembly
     from splitbrain.harness.store import format_current_time

@@ -194,10 +194,10 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
 
 
 def _encode_times(operations: series.OperationColumns) -> dict[str, dict[str, str]]:
-    """Encode the operations' times for the page, in whole microseconds.
+    """Encode the operations' times for the page, as two columns of whole microseconds.
 
-    `since` is the time since the previous operation's start, and `took` is the duration. Such small numbers
-    compress better than absolute times.
+    The column "since" has the time since the previous operation's start, and "took" has each operation's
+    duration. Such small numbers compress better than absolute times.
     """
     import numpy as np
 

@@ -60,8 +60,9 @@ def build_bokeh_document(
 ) -> dict[str, Any]:
     """Draw all charts of a run, and return them as a Bokeh document of JSON values.
 
-    Each chart is named after the HTML element that shows it. `seconds` is the run's length, `bands` has the
-    members' statuses, `answers` has the datacenters that served queries, and `offsets` has the clock offsets.
+    Each chart is named after the HTML element that shows it. `seconds` is the run's length, and `marks` gives
+    the style of each kind of fault. Three arguments describe the cluster over time: `bands` the status of
+    each member, `answers` the datacenters that served queries, and `offsets` the nodes' clock offsets.
     """
     whole = max(seconds, 1e-6)
     span = Model(

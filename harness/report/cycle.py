@@ -72,7 +72,8 @@ class Arrow:
 
 @dataclass(frozen=True, slots=True)
 class CycleStepDescription:
-    """The description of one transaction, and of its edge to the next one."""
+    """The text that explains one transaction in a dependency cycle, and why the next transaction depends on
+    it."""
 
     name: str
     text: str
@@ -129,7 +130,11 @@ def lay_out(history: History | None, evidence: Evidence) -> CycleDiagram | None:
 
 
 def _name_transactions(history: History | None, steps: list[_RecordedCycleStep]) -> list[str]:
-    """Name the transactions T1, T2, ... by invocation order, or by completion order without a history."""
+    """Return a name for each transaction in the cycle `steps`: the name that it has, or else T1, T2 and so
+    on.
+
+    The numbers follow the order of invocation. If `history` is None, they follow the order of completion.
+    """
     began = [step.op for step in steps]
     if history is not None:
         invoked = dict(

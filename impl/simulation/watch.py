@@ -43,7 +43,10 @@ class InvariantViolated(Exception):
 
 
 class Watch:
-    """The invariant checker for all agents of one simulated cluster. `observe` raises InvariantViolated."""
+    """A checker of the Raft and gossip invariants across all agents of one simulated cluster.
+
+    The simulator calls `observe` after each step, which raises InvariantViolated if an invariant is broken.
+    """
 
     def __init__(self) -> None:
         self._raft: defaultdict[str, RaftInvariants] = defaultdict(RaftInvariants)
@@ -65,19 +68,22 @@ class Watch:
         self._steps = StepRecorder(now)
 
     def get_trace(self) -> Sequence[Mapping[str, Any]]:
-        """Return the recorded protocol trace (see `steps`), which is empty unless `start_trace` was
-        called."""
+        """Return the recorded trace of the Raft and gossip protocols, as one mapping per step.
+
+        The trace is empty unless `start_trace` was called. `impl.simulation.steps` describes the steps.
+        """
         return () if self._steps is None else self._steps.export_steps()
 
     def report_to(self, ledger: RequestEffectLog) -> None:
-        """From now on, report the agents' requests and the changes that they cause to `ledger`."""
+        """Make the agents that start from now on record each request, and the changes that it causes, in
+        `ledger`."""
         self._effects = RequestAndEffectReporter(ledger)
 
     def started(self, node: str, program: AgentRunnerLike) -> None:
         """Attach the invariant checkers to the agent that `program` is about to start on `node`.
 
-        A server that has lost its id from its disk counts as a new server, so its earlier votes are not held
-        against it.
+        If a server has lost the file with its id, the checkers treat it as a new server and ignore its
+        earlier votes.
         """
         self._instrument_cores(node, program)
         if self._effects is not None:
@@ -152,8 +158,11 @@ class Watch:
 
 
 def _instrument_state_machine(state: type[StateMachine]) -> Any:
-    """Return a subclass of the state machine class `state` that passes itself to a callback after every
-    `DIGEST_INTERVAL` entries, so that its digest can be compared with those of other servers."""
+    """Return a subclass of the state machine class `state` that lets a checker compare the servers' states.
+
+    After every `DIGEST_INTERVAL` log entries, an instance calls `report(datacenter, node, self)`. Its
+    constructor takes `report`, `datacenter` and `node` before the usual arguments.
+    """
 
     class DigestReportingStateMachine(state):  # type: ignore[valid-type,misc]
         def __init__(self, report: Any, datacenter: str, node: str, *content: Any) -> None:

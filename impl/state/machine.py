@@ -120,11 +120,12 @@ class StateMachine:
         return command
 
     def prepare_long_command(self, index: int, data: bytes) -> Iterator[None] | None:
-        """If `data` encodes an `IncrementalCommand`, return an iterator that does the command's slow work in
-        short steps, ahead of `apply`. Otherwise return None.
+        """Return an iterator that does the slow work of the command encoded in `data`, in short steps.
 
-        No other entry may be applied between these steps and `apply`. Skipping the steps only makes `apply`
-        slower.
+        Return None if the command is not an `IncrementalCommand`.
+
+        Run the iterator just before calling `apply` for this command, and apply no other entry in between.
+        Running it is optional: without it, `apply` is only slower.
         """
         if not data.startswith(self._long):
             return None
@@ -209,7 +210,7 @@ class StateMachine:
 
 
 class Chunk(NamedTuple):
-    """A run of decoded rows from one table of a snapshot."""
+    """A batch of consecutive rows, decoded from one table of a snapshot."""
 
     table: str
     table_index: int

@@ -40,10 +40,12 @@ class Schema(Generic[Row]):
     __slots__ = ("key", "name", "row", "watched")
 
     def __init__(self, name: str, row: type[Row], key: Callable[[Row], str], *, watched: bool = True) -> None:
-        """Define a table. `name` identifies it in snapshots, and `key` returns a row's key.
+        """Define a table whose rows have the type `row`. `name` identifies the table in snapshots, and the
+        function `key` returns a row's key.
 
-        With `watched=False`, changes to the table wake no blocking query. That is safe only if each change
-        also changes a watched row, and every query of this table reads that row.
+        With `watched=False`, changes to the table wake no blocking query. That is safe only under two
+        conditions. A command that changes this table must also change a row of a watched table. And every
+        query of this table must also read that row.
         """
         self.name = name
         self.row = row
@@ -211,10 +213,10 @@ class Store:
     # Watches
 
     def run_query_tracking_reads(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
-        """Run `query`, and return its result with the keys and prefixes that it read.
+        """Run `query`, and return its result and a list of the keys and key prefixes that it read.
 
-        Each key or prefix is paired with the function that registers a watch on it, so that a blocking query
-        can wait for the result to change.
+        Each list item is a pair of a key (or prefix) and a function that registers a watch on that key. A
+        blocking query uses the list to wait until its result may have changed.
         """
         seen: list[Registration] = []
         self.seen = seen

@@ -53,16 +53,22 @@ class Watch:
 
 
 class WatchRegistry:
-    """The watches on one table.
+    """The set of watches that are registered on the keys and key prefixes of one table.
 
-    A watch's `wake` callback runs once after each command that touches its key or prefix, and once per
-    restore. It may register and cancel watches, but must not raise, apply or restore. Watches are woken in
-    the order in which their keys were touched, and in registration order for one key.
+    A watch's `wake` callback runs once after each command that touches its key or prefix, and once after each
+    snapshot restore. The callback may register and cancel watches. It must not raise an exception, apply a
+    command or restore a snapshot.
+
+    Watches are woken in the order in which their keys were touched. The watches on one key are woken in the
+    order of their registration.
     """
 
     def __init__(self, touched: dict[Watch, None]) -> None:
-        """Create an empty registry. When a watched key changes, its watches are added to `touched`, the
-        store's ordered set of watches to wake."""
+        """Create an empty registry.
+
+        `touched` is the store's ordered set of watches that are due to be woken. When a key changes, the
+        registry adds that key's watches to the set.
+        """
         # The inner dictionaries are ordered sets, so that the order is the same in every process.
         self._on_key: dict[str, dict[Watch, None]] = {}
         self._on_prefix: dict[str, dict[Watch, None]] = {}

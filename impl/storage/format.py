@@ -71,8 +71,11 @@ SNAPSHOT_HEADER_BYTES = _SNAPSHOT_HEADER.size + _CHECKSUM.size
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """The content of one write to the log. At startup its fields are applied in order: the term and vote
-    (`hard_state`), then `restart`, then the entries."""
+    """The content of one write to the log.
+
+    At startup, its fields are applied in this order: the term and vote (`hard_state`), a snapshot's
+    replacement of the whole log (`restart`), and the new entries.
+    """
 
     hard_state: HardState | None
     restart: tuple[int, int] | None
@@ -287,12 +290,13 @@ def _is_payload_intact(data: bytes, offset: int, payload: bytes) -> bool:
 
 
 def _is_torn_tail(data: bytes, offset: int, end: int | None, segment: int, expected_batch: int) -> bool:
-    """Return whether the invalid batch at `offset` looks like a write that a power cut interrupted, rather
-    than like damage.
+    """Return whether the invalid batch at `offset` looks like a write that a power cut interrupted.
 
-    It does if no later data follows it, and either the file ends early or the batch has a sector of zeros.
-    `end` is where the batch ends according to its header, or None if the header itself is invalid. `segment`
-    and `expected_batch` are the numbers that its header should have.
+    Such a batch is the last data in the file, and it is either cut short or has a sector of zeros. Any other
+    invalid batch counts as corruption.
+
+    `end` is the offset at which the batch ends according to its header, or None if the header is invalid.
+    `segment` and `expected_batch` are the segment number and the batch number that the header should have.
     """
     if end is None:
         if len(data) - offset < BATCH_HEADER_BYTES:

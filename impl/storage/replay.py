@@ -33,8 +33,11 @@ def segment_file_name(number: int) -> str:
 
 @dataclass(slots=True)
 class LiveSegment:
-    """The number, size and last index of a segment file that is still part of the log. The size decides
-    when a new segment is started, and the last index decides when the file can be removed."""
+    """Bookkeeping for a segment file that is still part of the log.
+
+    The file's size decides when a new segment is started. The index of its last entry decides when the file
+    can be removed.
+    """
 
     number: int
     size: int = 0
@@ -79,7 +82,11 @@ class LogTerms:
 
 @dataclass(slots=True)
 class ReplayResult:
-    """The result of `replay`: the restored state, and the repairs that `Storage.open` must make."""
+    """The result of reading a server's snapshot and log from disk at startup.
+
+    It has the restored state. It also lists the repairs that `Storage.open` must make, such as removing an
+    incomplete last write.
+    """
 
     restored: RestoredState
     terms: LogTerms
@@ -119,8 +126,11 @@ class _ReplayedLog:
 
     @property
     def base_index(self) -> int | None:
-        """The index before the first entry. For an empty log it is the index of the snapshot that replaced
-        the log, or None if no snapshot did."""
+        """The log index just before the first entry.
+
+        If there are no entries because a snapshot replaced the log, this is the snapshot's last index. For
+        any other empty log it is None.
+        """
         if self.entries:
             return self.entries[0].index - 1
         return self.restart[0] if self.restart else None
@@ -182,11 +192,13 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
 def _reconcile_log_with_snapshot(
     log: _ReplayedLog, snapshot: Snapshot | None
 ) -> tuple[LogTerms, tuple[int, int] | None]:
-    """Check the replayed log against the snapshot, and return the pair (terms, restart).
+    """Decide whether the log that was read from disk fits the snapshot. Return the pair (terms, restart).
 
-    `terms` has the term of each entry that is kept. `restart` is normally None. If the log lacks the
-    snapshot's last entry and must be discarded, it is the snapshot's (index, term). Raises CorruptData if
-    there is a gap between the snapshot and the log.
+    `terms` has the term of each entry that is kept. If the log fits, `restart` is None. If the log conflicts
+    with the snapshot's last entry or ends before it, the log must be discarded, and `restart` is that entry's
+    (index, term).
+
+    Raises CorruptData if there is a gap between the snapshot and the log.
     """
     terms = LogTerms()
     index = snapshot.index if snapshot else 0

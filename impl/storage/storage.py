@@ -70,7 +70,8 @@ class Storage:
     """The torn tail that `open` truncated, if any. Report it to the operator."""
 
     def __init__(self, disk: Disk, found: ReplayResult, trailing_entries: int, segment_bytes: int) -> None:
-        """Initialize the storage from a replay. Callers use `open` instead."""
+        """Initialize the storage from `found`, the state that was read from `disk`. Callers use `open`
+        instead."""
         self.cut = found.cut
         self._disk = disk
         self._trailing_entries = trailing_entries
@@ -115,11 +116,14 @@ class Storage:
         return storage, found.restored
 
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        """Buffer a hard state and entries for the next `sync`, without touching the disk.
+        """Buffer a term and vote (`hard_state`) and log entries in memory. The next `sync` writes them to
+        disk.
 
-        The entries must be contiguous. The first one extends the log or replaces it from its index on. Raises
-        ValueError for a gap, for an entry that a snapshot covers, and for any entry while `install_snapshot`
-        is discarding the log.
+        The entries must have consecutive indices. If the log already has an entry at the first index, the new
+        entries replace that entry and all later ones.
+
+        Raises ValueError if the entries leave a gap, if a snapshot covers one of them, or if
+        `install_snapshot` is currently discarding the log.
         """
         self._check_not_failed()
         self._check_entries_can_be_appended(entries)
@@ -185,10 +189,10 @@ class Storage:
         newest.record_batch(len(data), batch.entries)
 
     async def _begin_segment(self, kept: list[LiveSegment], restart: tuple[int, int] | None) -> None:
-        """Create a new segment file and write the pending records to it. The log then consists of the older
-        segments `kept` and the new segment.
+        """Create a new segment file, and write the pending records to it.
 
-        `restart` is the (index, term) of a snapshot that replaces the whole log, or None.
+        `kept` lists the older segments that remain part of the log. If a snapshot replaces the whole log,
+        `restart` is that snapshot's (index, term). Otherwise it is None.
         """
         number = self._segments[-1].number + 1 if self._segments else 1
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)

@@ -46,8 +46,10 @@ def set_level(level: str) -> None:
 
 
 class WarningRateLimitFilter(logging.Filter):
-    """A log filter that limits how often each kind of warning is logged, because outsiders can provoke
-    warnings at will."""
+    """A log filter that limits how often each kind of warning is logged.
+
+    Without it, any host on the network could flood the log by provoking warnings.
+    """
 
     LINES = 30
     SECONDS = 10

@@ -71,8 +71,10 @@ class _LogSubscriberSet:
         self._update_log_levels()
 
     def _refresh_configured_level(self) -> None:
-        """Update the remembered log level of the agent's configuration, if other code has changed the root
-        logger's level."""
+        """Remember the root logger's current level as the level that the agent is configured with.
+
+        Do nothing if the current level is only the one that this class has set for its subscribers.
+        """
         level = logging.getLogger().level
         if not self._all or level != self._root_level:
             self._configured_level = level

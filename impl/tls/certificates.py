@@ -64,7 +64,7 @@ def make_certificate(
     """Issue a certificate for these DNS names and IP addresses, signed by `authority`.
 
     With `both_ways`, the certificate is marked for both server and client authentication (extended key
-    usage). Raises InvalidAuthority, or ValueError for an invalid name or address.
+    usage). Raises InvalidCertificateAuthority, or ValueError for an invalid name or address.
     """
     signer, signer_key = _load_ca_certificate_and_key(authority)
     key = ec.generate_private_key(ec.SECP256R1())

@@ -76,7 +76,10 @@ class TlsConfig:
 
 
 def read_tls_config(take: Callable[[str, Any], Any]) -> TlsConfig:
-    """Read and validate the TLS settings. `take(key, default)` returns a key's value. Raises BrokenTls."""
+    """Read and validate the agent's TLS settings. Raises InvalidTlsConfig.
+
+    `take(key, default)` must return the configured value of a key such as "tls.https.cert_file".
+    """
     defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(ProtocolConfig)}
 
     def read_protocol_config(section: str) -> ProtocolConfig:
@@ -119,7 +122,7 @@ class TlsContexts:
     """The SSL contexts for an agent's connections. The constructor reads the certificate files."""
 
     def __init__(self, config: TlsConfig) -> None:
-        """Load the certificates and build the contexts. Raises BrokenTls."""
+        """Load the certificates and build the SSL contexts. Raises InvalidTlsConfig."""
         rpc, https = config.internal_rpc, config.https
         self.is_rpc_tls_required = rpc.verify_incoming
         """Whether incoming RPC connections must use TLS."""
@@ -206,5 +209,8 @@ def _make_file_error(key: str, files: str, error: OSError) -> InvalidTlsConfig:
 
 
 def _refuse_encrypted_key() -> str:
-    """Refuse an encrypted key, for which OpenSSL would otherwise prompt on the terminal."""
+    """Raise InvalidTlsConfig, because private keys with a passphrase are not supported.
+
+    This is OpenSSL's password callback. Without one, OpenSSL would prompt for the passphrase on the terminal.
+    """
     raise InvalidTlsConfig("tls: a key with a passphrase cannot be used")
