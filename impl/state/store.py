@@ -215,7 +215,7 @@ class Store:
     def run_query_tracking_reads(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
         """Run `query`, and return its result and a list of the keys and key prefixes that it read.
 
-        Each list item is a pair of a key (or prefix) and a function that registers a watch on that key. A
+        Each list item is a pair: a function that registers a watch, and the key or prefix to pass to it. A
         blocking query uses the list to wait until its result may have changed.
         """
         seen: list[Registration] = []
