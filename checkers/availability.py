@@ -129,10 +129,12 @@ class Availability:
 def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
     """Return the nodes whose recovery can be checked, because clients sent operations to them.
 
-    `heal` is the time of the last heal, and `bound` is the deadline for recovery. A node is left out if its
-    very first operation began after the heal and succeeded after the deadline. Such a node had no client
-    until the final reads, so the late success says nothing about when it recovered. If that would leave out
-    every node, all are returned.
+    `pairs` has the invocation and completion of each operation. `heal` is the time of the last heal, and
+    `bound` is the deadline for recovery.
+
+    A node is left out if its very first operation began after the heal and succeeded after the deadline. Such
+    a node had no client until the final reads, so the late success says nothing about when it recovered. If
+    that would leave out every node, all are returned.
     """
     first: dict[str, _Pair] = {}
     for pair in pairs:

@@ -141,9 +141,9 @@ class Bank:
     ) -> tuple[str, str] | None:
         """Return (title, description) of the first error in one read's balances, or None if they are right.
 
-        The read may show only known `accounts`. Its balances must be numbers that sum to `total`, and may be
-        negative only with `negative_balances`. `additions` is the number of floating-point additions whose
-        rounding may have changed the total.
+        The read may show only known `accounts`, and its balances must be numbers that sum to `total`. They
+        must not be negative, unless the checker was configured to allow that. `additions` is the number of
+        floating-point additions so far, which bounds the rounding error of the sum.
         """
         if strangers := [account for account in balances if account not in accounts]:
             return "Unknown account", f"read {strangers[0]!r}, which the first read did not have"

@@ -62,9 +62,9 @@ NAMES = (
 def checker_named(name: str, elle_command: str | None = None, initial: Any = None) -> Checker | None:
     """Return the checker for a name such as "bank" or "bank:100", or None if there is no such checker.
 
-    `elle_command` is a program that checks transactions instead of elle-py. `initial` has the objects'
-    initial values, in the form that `validate_initial_option` accepts, or is INFER_INITIAL. Raises ValueError
-    if the argument after the colon is invalid.
+    `elle_command`, if given, is an external program that replaces the built-in checker of transactions.
+    `initial` is the initial value of all keys, a map from keys to initial values, or INFER_INITIAL. Raises
+    ValueError if the argument after the colon is invalid.
     """
     kind, _, argument = name.partition(":")
     match kind:

@@ -49,9 +49,11 @@ EVIDENCE_MAX = 5
 class Counter:
     """Checks that every read of a counter lies within the bounds that the additions allow.
 
-    `initial` is the initial value of all counters, or a map from key to initial value. With `converges`, a
-    read is checked only if it begins at least that many seconds after the last addition to any counter, not
-    just to its own. With `stale_reads`, a read may miss any addition.
+    `initial` is the initial value of all counters, or a map from key to initial value. If `stale_reads` is
+    true, a read may miss any addition.
+
+    `converges` is the number of seconds that replicas get to catch up. If it is set, reads are checked only
+    from that long after the history's last addition, whichever counter it went to.
     """
 
     initial: Any = None

@@ -186,9 +186,9 @@ class Faults:
     ) -> dict[str, Any]:
         """Summarize one fault for the verdict's details.
 
-        The summary has the fault's time, the leaders during the fault, and how many operations began and
-        succeeded in each group of nodes, such as the majority and the minority. `down` maps a time in
-        nanoseconds to the nodes that were dead or paused in the period that began then.
+        The summary has the fault's time, and the leaders during the fault. For each group of nodes, such as
+        the majority and the minority, it counts the operations in `clients` that began and that succeeded.
+        `down[t]` has the nodes that were dead or paused from time t, in nanoseconds, until the next change.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         target = describe_target(value)

@@ -52,7 +52,8 @@ class Anomaly(NamedTuple):
 
 
 def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
-    """Return the first anomaly of each kind as evidence, in the given order."""
+    """Convert the anomalies to evidence, keeping only the first anomaly of each kind. The order is
+    preserved."""
     first: dict[str, Anomaly] = {}
     for anomaly in anomalies:
         first.setdefault(anomaly.kind, anomaly)
@@ -69,9 +70,10 @@ def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Eviden
 
 @contextmanager
 def add_location_to_errors(history: History, begun: Op) -> Iterator[None]:
-    """Context manager that adds the file and line of the invocation `begun` to errors in parsing it.
+    """Add an operation's position in the history file to any parsing error that the `with` block raises.
 
-    The error is raised again as a ValueError.
+    `begun` is the operation's invocation. The error is raised again as a ValueError that starts with
+    "file:line".
     """
     try:
         yield

@@ -49,8 +49,9 @@ def resolve_specified_initial_values(history: History, initial: Any) -> dict[int
 def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
     """Return a copy of the map `initial`, with its keys converted to match the history's keys, `names`.
 
-    The keys of a JSON object are always strings. So the key "1" becomes 1 if the history has the key 1 but
-    not "1", unless `initial` has the key 1 as well. Raises NotARegister for a key that the history lacks.
+    `initial` may come from JSON, whose keys are always strings. So `{"1": 5}` becomes `{1: 5}` if the history
+    uses the key 1 and not "1". A key is left alone if converting it would create a duplicate. Raises
+    NotARegister for a key that the history lacks.
     """
     found = {}
     for name, value in initial.items():
@@ -68,10 +69,11 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
 
 
 def infer_initial_values(history: History, columns: RegisterOperations) -> dict[int, Any] | None:
-    """Infer each register's initial value from values that were observed before any client wrote them.
+    """Infer the registers' initial values: a value that was read before any client wrote it must be initial.
 
-    The result is indexed by position in `history.keys`. Return None if some register was seen to start empty:
-    all registers are then assumed to start empty. `columns` must have been built without initial values.
+    Return a map from a key's position in `history.keys` to its initial value. Return None if some register
+    was seen to start empty: all registers are then assumed to start empty. `columns` has the history's
+    operations, and must have been built without initial values.
     """
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
@@ -117,7 +119,10 @@ def _find_reads_before_first_write(columns: RegisterOperations) -> NDArray[np.in
 
 
 def get_observed_value(history: History, columns: RegisterOperations, at: int) -> Any:
-    """Return the value that the operation at position `at` of `columns` read, or expected if it is a cas."""
+    """Return the register value that the operation at position `at` of `columns` observed.
+
+    For a read, that is its result. For a compare-and-set, it is the expected value.
+    """
     operations, row = history.operations, int(columns.row[at])
     if columns.kind[at] >= CAS:
         return history.ops[int(operations.invoke[row])].value[0]
@@ -140,10 +145,10 @@ def _find_first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
 
 
 def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
-    """Return a copy of the verdict that states the inferred initial values on which it relies.
+    """Return a copy of the verdict that states which initial values were inferred in order to reach it.
 
-    `initial` maps keys to those values. A passing verdict becomes unknown unless all keys have the same
-    value.
+    `initial` maps keys to those values. If they are not all equal, the guess is too doubtful, so a passing
+    verdict becomes `unknown`.
     """
     if not initial:
         return verdict

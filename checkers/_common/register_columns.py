@@ -75,8 +75,10 @@ class RegisterOperations:
         return self.select_operations(np.isin(self.key, keys))
 
     def with_stale_reads_allowed(self) -> RegisterOperations:
-        """Return a copy in which every read starts before all other events, so that it may be arbitrarily
-        stale."""
+        """Return a copy in which each read's start is moved to the beginning of the history.
+
+        A read may then return any earlier value of its register, however stale.
+        """
         start = np.where(self.kind == READ, -1, self.start)
         return replace(self, start=start).select_operations(np.argsort(start, kind="stable"))
 

@@ -32,14 +32,17 @@ def select_register_operations(
     keys: int,
     failed_cas: bool,
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
-    """Select the operations that matter to a register checker, as the arrays of `RegisterOperations`.
+    """Filter a history down to the operations that a register checker needs, and return them as arrays.
 
-    The arguments `f` to `complete` are the columns of `Operations`, and `value_kind`, `first` and `second`
-    are those of `Values`. `kind_of_f` maps each function's code to READ, WRITE or CAS. Reads that did not
-    succeed are dropped. So are failed operations, except compare-and-sets if `failed_cas` is true.
+    Failed operations are dropped, and so are reads of unknown outcome. If `failed_cas` is true, failed
+    compare-and-sets are kept.
 
-    Return a status, the arrays from `RegisterOperations.row` to `RegisterOperations.finish`, and the number
-    of value ids. If the status is not NO_ERROR, the last operation in the arrays caused the error.
+    `f`, `outcome`, `key`, `invoke` and `complete` are the columns of the history's `Operations`.
+    `value_kind`, `first` and `second` are the columns of its `Values`. `kind_of_f` maps each code in `f` to
+    READ, WRITE or CAS, and `keys` is the number of keys.
+
+    Return a status, the array fields of `RegisterOperations`, and the number of value ids. If the status is
+    not NO_ERROR, the last operation in the arrays caused the error.
     """
     count = len(f)
     row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)

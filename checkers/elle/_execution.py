@@ -151,9 +151,11 @@ def _execute_transaction(
 ) -> None:
     """Apply the reads and writes of transaction `node` to the simulated database `store`.
 
-    Other transactions may be waiting to overwrite a key until its value has been read. They form a linked
-    list that starts at `held[key]` and continues through `following`. Once the key has at most one reader
-    left, the `rank` of each is pushed onto `ready`, the heap of transactions that may run next.
+    This may unblock transactions that are waiting to overwrite a key. They are unblocked once the key's value
+    has at most one reader left.
+
+    The waiting transactions form a linked list: `held[key]` is the first, and `following[t]` comes after t.
+    Unblocking t pushes its priority, `rank[t]`, onto the heap `ready`.
     """
     reads = store.reads
     for i in range(store.reads_of[node], store.reads_of[node + 1]):

@@ -28,7 +28,7 @@ OWN, READ_YOUR_WRITES, MONOTONIC_READS, WRITES_FOLLOW_READS, LISTED, LINK, FIRST
 
 
 class ObservedVersions(NamedTuple):
-    """The version of its key that each read returned, and what the reads prove about the order of versions.
+    """The version that each read returned, and what the reads prove about the order of versions.
 
     A version is one state of a key. It is identified by the index of the write or append that created it.
     """
@@ -130,9 +130,9 @@ def find_reads_missing_known_elements(
     `place` numbers the (client, key) pairs. An append i adds `value[i]`, and a read i returned
     `elements[low[i]:high[i]]`.
 
-    Return two arrays. For each read, the first has an earlier append whose element the read lacks. The second
-    has the client's previous read of the key, if that showed an element which is now gone. All other entries
-    are -1.
+    Return the arrays (missed_append, missed_read). If read i lacks the element of the client's append a, then
+    `missed_append[i]` is a. If it lacks an element of the client's previous read r, then `missed_read[i]` is
+    r. All other entries are -1.
     """
     places, micros = place.max() + 1, len(place)
     missed_append, missed_read = np.full(micros, -1, np.int64), np.full(micros, -1, np.int64)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class Write(NamedTuple):
     """One write of a key, with the transaction that made it and the transactions that read it.
 
-    The search in `orders` tries different orders of a key's writes.
+    The module `orders` searches for an order of these writes that causes no dependency cycle.
     """
 
     micro: int
@@ -91,7 +91,8 @@ class HistoryWithDependencies(Protocol):
         """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
     def seen(self) -> ReadsAndWrites:
-        """Return the reads with the writer that each saw, and each transaction's last write of each key."""
+        """Return which transaction each read got its value from, and each transaction's last write of each
+        key."""
 
     def observed(self) -> ObservedVersions:
         """Return the version that each read saw, and what the reads prove about the order of versions."""

@@ -27,9 +27,9 @@ def find_observed_writers(
     numbers of elements seen. A read is left out if the appender is the reader itself, or if none of the
     appends that it saw committed.
 
-    `view` has each read's length without the reader's own appends. `seen` has the same length if the read
-    agrees with the element order in `orders`, and is negative otherwise. `did` is a mask of the committed
-    transactions.
+    `orders` has the order of each key's elements, and `did` is a mask of the committed transactions.
+    `view[i]` is the length of read i without the reader's own appends. `seen[i]` equals `view[i]`, or is
+    negative if the read contradicts `orders` or was not compared with it.
     """
     reads = np.empty(len(lists.key), np.int64)
     writers = np.empty(len(lists.key), np.int32)
@@ -134,9 +134,9 @@ def find_observed_versions(
 
 @njit(cache=True, nogil=True)
 def _find_last_append_of_prefix(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
-    """Return the append that brought a list to `length` elements. The list is the one that read `i` accessed.
+    """Return the append that added element number `length`, counting from 1, to the list of read `i`.
 
-    Return NOTHING if `length` is 0, and UNKNOWN if no transaction appended the element at that position.
+    Return NOTHING if `length` is 0, and UNKNOWN if no transaction appended that element.
     """
     if length == 0:
         return NOTHING

@@ -204,10 +204,10 @@ def build_version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int)
 
 @njit(cache=True, nogil=True)
 def _is_right_after_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
-    """Return whether an append's element directly follows the previous element that its transaction appended.
+    """Return whether an append and its transaction's previous append to the same list ended up adjacent.
 
-    `append` is the index of the append, and `position` has the position of each append's element in its list.
-    The result is also True for a transaction's first append to a key.
+    The previous one must be directly before it. The result is also True if there is no previous one. `append`
+    is the index of the append, and `position` has the position of each append's element in its list.
     """
     before = lists.previous[append]
     while before >= 0 and lists.reads[before]:
@@ -344,11 +344,13 @@ def _record_duplicated_own_append(
 def _record_anomalies_of_non_prefix_read(
     lists: ListColumns, findings: NonCycleAnomalyTable, i: int, last_seen_by: NDArray[np.int64]
 ) -> None:
-    """Record the garbage, aborted, duplicate and intermediate elements of read `i` in `findings`.
+    """Check each element that read `i` returned, and record any anomalies in `findings`.
 
-    This is for a read that is not a prefix of the longest read of its key, so that each element must be
-    looked up. `last_seen_by` is scratch space for finding duplicates: for each append, the last read that
-    showed it.
+    An element is anomalous if it was never appended, was appended by a failed transaction, or appears twice.
+    The last element is also anomalous if it shows an intermediate state of another transaction.
+
+    This slow check is for reads that are not a prefix of their key's longest read. `last_seen_by` is scratch
+    space for finding duplicates: for each append, the last read that showed it.
     """
     append = -1
     k = lists.key[i]
@@ -595,14 +597,13 @@ def _find_writers_of_unread_appends(
 def _allocate_auxiliary_nodes(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
     """Allocate helper nodes that keep the number of edges linear when many appends to a key were never read.
 
-    Key k has m = `tail_first[k + 1] - tail_first[k]` transactions with unread appends. Without helper nodes,
-    each reader of the whole list would need an edge to all m. If m exceeds TAIL_MAX, the key gets 2m
-    consecutive nodes, starting at some number h. Node h + i will lead to the transactions from the i-th on,
-    and node h + m + i to those up to the i-th. So two edges connect a reader that is itself one of the m to
-    all the others.
+    Key k has m = `tail_first[k + 1] - tail_first[k]` transactions with unread appends. Each reader of the
+    whole list precedes all m, which would take m edges per reader. So if m exceeds TAIL_MAX, the key gets 2m
+    consecutive helper nodes: one for each suffix of those transactions, then one for each prefix. A reader
+    then needs at most two edges, even if it is one of the m and must skip itself.
 
-    `nodes` is the number of graph nodes so far. Return each key's h (-1 if it gets no nodes), and the new
-    number of nodes.
+    `nodes` is the number of graph nodes so far. Return each key's first helper node (-1 if it has none), and
+    the new number of nodes.
     """
     hubs = np.full(len(tail_first) - 1, -1, np.int64)
     for k in range(len(hubs)):
@@ -646,8 +647,8 @@ def find_last_observed_append(
 ) -> int:
     """Return the append of the last element that read `i` saw, or -1 if there is none.
 
-    The reader's own appends at the end of the list are skipped: `view[i]` is the length without them. So are
-    the appends of transactions that are not in `did`, the mask of committed transactions. `seen[i]` is
+    Only the first `view[i]` elements count, which excludes the reader's own appends at the end of the list.
+    An element is skipped unless its transaction is in `did`, the mask of committed transactions. `seen[i]` is
     negative if the read contradicts the element order in `orders`.
     """
     k = lists.key[i]

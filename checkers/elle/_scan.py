@@ -150,10 +150,10 @@ def _tokenize_events(
     at: int,
     size: int,
 ) -> tuple[int, int, int]:
-    """Split the bytes `data[at:size]` into tokens.
+    """Split the bytes `data[at:size]` of a history file into tokens.
 
-    The tokens are stored in `token`, `number`, `start` and `stop`. Those arrays and `used` are the fields of
-    `ScanState` with the same names.
+    The output arrays `token`, `number`, `start` and `stop` get one entry per token. `used` has the parser's
+    counters and flags. `ScanState` documents all five.
 
     Return a status, the number of tokens that belong to complete events, and the offset after the last
     complete event. The status is DONE, MORE (the last event is cut off), GROW (the token arrays are full) or

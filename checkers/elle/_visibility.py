@@ -51,9 +51,10 @@ def allocate_commit_order_edges(room: int) -> CommitOrderEdges:
 
 @njit(cache=True, nogil=True)
 def _append_edge(older: CommitOrderEdges, source: int, target: int, read: int) -> CommitOrderEdges:
-    """Append the edge from `source` to `target`, which `read` implies, to `older`. Return that table.
+    """Append an edge from `source` to `target` to the table `older`, and return the table.
 
-    If the table is full, the edge is appended to a larger copy, and the copy is returned.
+    `read` is the read from which the edge was inferred. If the table is full, the edge is appended to a
+    larger copy, and the copy is returned.
     """
     at = older.used[0]
     if at == len(older.source):
@@ -124,12 +125,13 @@ def _add_edges_from_observed_writer(
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
 ) -> CommitOrderEdges:
-    """Add the commit-order edges that follow because read `i` saw a write of some transaction W.
+    """Add the commit-order edges that follow from read `i`, given that a transaction's writes appear
+    together.
 
-    The reader then sees all of W's writes. So if it also read another key that W wrote, and got the value of
-    a different transaction, W committed before that transaction.
+    Suppose that read `i` got its value from transaction W, which also wrote y. If the same reader got y from
+    another transaction V, then W committed before V.
 
-    `keys` lists the reader's keys to consider, and `later[k]` is its read of key k. The edges are appended to
+    `keys` lists the keys y to consider, and `later[y]` is the reader's read of y. The edges are appended to
     the table `older`. Return that table, or a larger copy if it was full.
     """
     writer = reads.writer[i]
@@ -170,14 +172,13 @@ def infer_session_edges(
 def fill_session_clocks(
     reads: ReadTable, chains: TransactionChains, block: int, clock: NDArray[np.int32]
 ) -> None:
-    """Compute a vector clock for each transaction: the latest transaction that it knows from each client.
+    """Compute a vector clock for each transaction, to say which transactions of each client it has seen.
 
-    Transaction t knows the transactions that it reads from, and those that its own client read from earlier.
-    The transactions must be numbered in invocation order.
+    Transaction t has seen u if t read from u, or if an earlier transaction of t's client did. `chains` has
+    each client's transactions in order. The transactions must be numbered in invocation order.
 
-    `chains` has each client's transactions in order. One call handles the clients from number `block` on, one
-    per column of the output array `clock`. `clock[t, c]` becomes the position of the latest transaction of
-    client `block + c` that t knows, or -1.
+    One call handles the clients from number `block` on, one per column of the output array `clock`. `clock[t,
+    c]` becomes the position of the latest transaction of client `block + c` that t has seen, or -1.
     """
     width = clock.shape[1]
     known = np.full((chains.number, width), -1, np.int32)
@@ -204,12 +205,13 @@ def add_edges_from_vector_clocks(
     block: int,
     clock: NDArray[np.int32],
 ) -> CommitOrderEdges:
-    """Add edges which say that the write that a reader saw committed after all other writes visible to it.
+    """Add the commit-order edges that follow from the rule that a read returns the newest visible write.
 
-    Only writes of the key that was read count. `chains` partitions the transactions into ordered sequences,
-    and `clock` says which are visible: reader r sees those of chain `block + c` up to position `clock[r, c]`.
+    That is, if R read x from W, and another writer V of x is visible to R, then V committed before W.
 
-    The edges are appended to the table `older`. Return that table, or a larger copy if it was full.
+    `chains` partitions the transactions into ordered sequences. `clock` says which are visible: reader r sees
+    those of chain `block + c` up to position `clock[r, c]`. The edges are appended to the table `older`.
+    Return that table, or a larger copy if it was full.
     """
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -229,11 +231,11 @@ def add_edges_from_vector_clocks(
 def _add_edge_from_last_visible_writer(
     older: CommitOrderEdges, reads: ReadTable, writers: WritersByKey, i: int, s: int, until: int
 ) -> CommitOrderEdges:
-    """Add an edge from the last writer visible to read `i` to the writer whose value the read returned.
+    """Add the edge "V committed before W" if read `i` returned W's value although V's write was visible.
 
-    The candidates are group `s` of `writers`: the writers of the read's key within one ordered sequence of
-    transactions. Those up to position `until` in the sequence are visible. No edge is added if none is
-    visible, or if the read returned the last one's value.
+    V is chosen from group `s` of the index `writers`. That group has the writers of the read's key in one
+    ordered sequence of transactions, such as one client's. V is the last of them at or before position
+    `until` of the sequence. No edge is added if there is no such V, or if V is W.
 
     The edge is appended to the table `older`. Return that table, or a larger copy if it was full.
     """

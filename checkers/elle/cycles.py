@@ -213,12 +213,12 @@ def _search_component_for_cycles(
     """Search one strongly connected component for an example of each cycle type in `families`, such as "G1c".
 
     The component is number `part` of `parts`. The most severe type is tried first, and a search examines
-    about `steps_max` edges at most. Each cycle is added to `found`, named for the graph's `level` (see
-    `format_cycle_anomaly_name`).
+    about `steps_max` edges at most. Each cycle is added to `found`. `level` selects the suffix of its name:
+    none (0), "-process" (1) or "-realtime" (2).
 
-    `shown` maps the anomalies already reported for the component to the lengths of their cycles, and is
-    updated. An inferred edge counts as `inferred_effort` edges. A type that those anomalies imply is reported
-    only if their cycles are long, and the new cycle is no longer.
+    `shown` maps each anomaly already reported for the component to the length of its cycle, and is updated.
+    An inferred edge counts as `inferred_effort` edges. A type is normally skipped if a reported anomaly
+    implies it. The exception is when the reported cycle is long, and the new one is at most as long.
     """
     here: set[str] = set()
     steps = steps_max
@@ -262,9 +262,9 @@ def _score_cycle_complexity(steps: tuple[CycleStep, ...], inferred: int) -> int:
 
 
 class _CyclicComponents:
-    """The strongly connected components of a graph that contain a cycle.
+    """A graph's strongly connected components, except those that consist of a single node.
 
-    They are sorted by size, smallest first, and their nodes are renumbered.
+    Each therefore contains a cycle. They are sorted by size, smallest first, and their nodes are renumbered.
     """
 
     def __init__(self, graph: Graph) -> None:

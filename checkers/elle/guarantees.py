@@ -111,10 +111,10 @@ def find_violations(
 
 
 def find_model_implying_guarantees(models: Collection[str]) -> str:
-    """Return a consistency model, "PRAM" or "causal", that implies all the session guarantees in `models`.
+    """Return the consistency model, "PRAM" or "causal", with which to check session guarantees across keys.
 
-    A mix of guarantees about reads and guarantees about writes also relates operations on different keys, and
-    is checked by checking that model. Return "" if `models` has only one of the two sorts.
+    The model implies all the guarantees in `models`. It is needed only if they mix a guarantee about reads,
+    such as monotonic-reads, with one about writes, such as monotonic-writes. Otherwise return "".
     """
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
         return ""
@@ -163,10 +163,10 @@ def explain_undecided_guarantees(models: Collection[str]) -> str:
 def _build_missing_append_constraints(
     transactions: Transactions, appends: NDArray[np.bool_], place: Micros
 ) -> Iterator[VersionConstraints]:
-    """Yield a version-order constraint for each list read that lacks an element its client already knew.
+    """Yield an unsatisfiable constraint for each list read that lacks an element which its client knew.
 
-    The client appended or read that element earlier, so the read is a violation in any order of versions. Its
-    constraint is therefore one that can never hold: that a version is older than the initial state.
+    The client appended or read that element earlier, so the read is a violation in any order of versions. To
+    express that, the constraint requires a version to be older than the initial state.
 
     `appends` is a mask of the committed appends, and `place` numbers each micro-operation's (client, key)
     pair.
@@ -183,11 +183,14 @@ def _build_missing_append_constraints(
 def _build_cross_key_constraints(
     history: HistoryWithDependencies, observed: _guarantees.ObservedVersions, models: Collection[str]
 ) -> list[VersionConstraints]:
-    """Return the constraints on the order of writes to different keys that the guarantees in `models` impose.
+    """Return the constraints that the session guarantees in `models` put on the order of writes across keys.
 
-    Only monotonic-writes and writes-follow-reads impose any. The constraints are edges of a graph. For
-    writes-follow-reads, each read gets a helper node that stands for everything that its client has read so
-    far. The helper nodes are numbered after the nodes of the micro-operations and the keys.
+    With monotonic-writes, each of a client's writes precedes its next one. With writes-follow-reads, the
+    writes that a client has read precede its own later writes. Other guarantees add nothing.
+
+    The constraints are edges of a graph. For writes-follow-reads, each read gets a helper node, which stands
+    for everything that its client has read so far. The helper nodes are numbered after the nodes of the
+    micro-operations and the keys.
     """
     transactions, happened = history.transactions, history.happened
     of = transactions.owning_transactions

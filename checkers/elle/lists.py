@@ -103,10 +103,11 @@ class ListAppendHistory:
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
     def suspect(self, level: int) -> tuple[ListAppendHistory, int] | None:
-        """Return None if `graph(level)` has no dependency cycle, and otherwise (self, 0).
+        """Return the history to search for dependency cycles, and the level of graph to start with.
 
-        The pair tells the caller to search the whole history for cycles, starting with the graph of level 0,
-        which has only data dependencies. Unlike a register history, a list history is never narrowed down.
+        Return None if the graph of `level` has no cycle. Otherwise return (self, 0): all transactions are
+        searched, starting with the graph that has only data dependencies. Only register histories are
+        narrowed down to fewer transactions.
         """
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 

@@ -107,8 +107,8 @@ class CycleUnderAssumedWriteOrder:
 class _WriteOrderRefutation:
     """A proof that some assumptions about the order of writes cannot all be true.
 
-    `uses` has the assumptions, and `wrong` has forbidden dependency cycles. Under the assumptions, every
-    order of the remaining writes produces one of those cycles.
+    The field `uses` has the assumptions, and the field `wrong` has a set of forbidden dependency cycles. If
+    the assumptions hold, one of those cycles occurs, however the remaining writes are ordered.
     """
 
     wrong: tuple[CycleUnderAssumedWriteOrder, ...]
@@ -119,10 +119,10 @@ class _WriteOrderRefutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def combine_branches(self, other: _WriteOrderRefutation, pair: _Pair) -> _WriteOrderRefutation:
-        """Combine this proof against one order of two writes with `other`, against the opposite order.
+        """Combine the refutations of both orders of two writes, A and B, into one proof.
 
-        `pair` has the two assumptions, "A before B" and "B before A". One of them must be true, so the
-        combined proof depends on neither.
+        `self` refutes "A before B", and `other` refutes "B before A". `pair` has these two assumptions. One
+        of them must be true, so the combined proof depends on neither.
         """
         return _WriteOrderRefutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
@@ -165,9 +165,10 @@ def _find_unavoidable_cycles(
     """Return examples which show that every order of the writes causes a cycle of the type `family`.
 
     Return [] if some order causes none. `level` 1 adds process order to the dependencies, and 2 adds
-    real-time order. The search starts from `attempt`, a failed guess at an order. In a long history, it
-    covers only the transactions at which that guess failed. Raises SearchLimitExceeded if the search gives
-    up.
+    real-time order. Raises SearchLimitExceeded if the search gives up.
+
+    `attempt` is the result of an earlier, heuristic search, whose last order is tried first. If the history
+    is long, only the transactions that the heuristic failed to order are searched.
     """
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _build_cases(history, _prove_every_write_order_cyclic(attempt.turn, history, family, level))

@@ -157,7 +157,10 @@ CONCUR 2017.
 
 
 def weaker_decidable_models(model: str) -> Iterator[str]:
-    """Yield the strongest models that are weaker than `model` and have a checking algorithm of their own."""
+    """Yield the consistency models that `model` implies and that can be checked directly.
+
+    `model` itself is left out, and so is any model that another of the results implies.
+    """
     implied = {
         name for name in consistency.implied_models(model) - {model} if RULES[name].method != "other models"
     }

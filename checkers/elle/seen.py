@@ -14,9 +14,9 @@ from splitbrain.checkers.elle.transactions import Transactions
 
 @dataclass(frozen=True, slots=True)
 class ReadsAndWrites:
-    """The reads of a history with the writer that each saw, and each transaction's last write of each key.
+    """A table of which transaction each read got its value from, plus each transaction's final writes.
 
-    The checks in `visibility` and `witness` work on this form, which is the same for lists and registers.
+    The table has the same form for lists and registers. The modules `visibility` and `witness` work on it.
     """
 
     reads: ReadTable
@@ -31,7 +31,7 @@ class ReadsAndWrites:
     def list_writers_and_keys(
         self, transactions: Transactions
     ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
-        """Return the transaction and the key of each write in `written`."""
+        """Return two parallel arrays, the transaction and the key of each final write (`self.written`)."""
         of = np.searchsorted(transactions.begin, self.written, side="right") - 1
         return of.astype(np.int32), transactions.key[self.written]
 

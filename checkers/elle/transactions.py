@@ -90,7 +90,8 @@ class Transactions:
 
     @property
     def owning_transactions(self) -> NDArray[np.int64]:
-        """For each micro-operation, whether a read or a write, the transaction that it belongs to."""
+        """An array that maps each micro-operation (a single read or write) to the transaction that contains
+        it."""
         return np.repeat(np.arange(len(self)), np.diff(self.begin))
 
     def select(self, which: NDArray[np.bool_]) -> Transactions:

@@ -56,8 +56,9 @@ class WorkLimitExceeded(Exception):
 
 
 class VisibilityRule(NamedTuple):
-    """A consistency model's definition of which writes a transaction must see, and the name of its
-    violation.
+    """The rule by which a consistency model decides which writes a transaction must see.
+
+    `anomaly` is the name under which violations of the rule are reported.
     """
 
     anomaly: str
@@ -85,10 +86,11 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
 
 
 class _VisibilityGraphs:
-    """The dependency graphs from which the visibility checks start.
+    """The two graphs over the transactions from which the visibility checks start.
 
-    `reading` says which transactions read from which, and `order` says which are known to have committed
-    before which. If `sessions` is true, both also include the order of each client's transactions.
+    The graph `reading` has an edge from each writer to its readers. The graph `order` has an edge from A to B
+    if A is known to have committed before B. If `sessions` is true, both also link each client's transactions
+    in order.
     """
 
     def __init__(self, history: HistoryWithDependencies, sessions: bool) -> None:

@@ -164,11 +164,11 @@ class _CyclesOfGuessedOrder:
     def iter_transactions_near_cycles(
         self, turn: NDArray[np.int64], near: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
-        """Yield, for each cycle, the transactions around it, which must be reordered to remove it.
+        """Yield, for each cycle, the nearby transactions that may be reordered to remove the cycle.
 
-        Each item is a pair of masks, (context, movable). `movable` has the transactions within `near`
-        positions of the cycle in the guessed order `turn`. `context` also has the transactions that they read
-        from.
+        `turn[t]` is the position of transaction t in the guessed order. Each item is a pair of masks,
+        (context, movable). `movable` has the transactions within `near` positions of the cycle. `context` has
+        those transactions, plus the ones that they read from.
         """
         count, reads = len(self.happened), self.reads
         done = np.zeros(count, np.bool_)

@@ -82,7 +82,10 @@ class _Node:
 
 
 class SimCluster:
-    """A `Cluster` of simulated nodes. It cannot run commands, or clients that open their own sockets."""
+    """A `Cluster` of simulated nodes.
+
+    It does not support running commands on a node. Nor does it support clients that open their own sockets.
+    """
 
     def __init__(
         self,
@@ -369,8 +372,10 @@ class SimCluster:
         return None
 
     def _list_files_with_record_type(self, node: str, record: str) -> list[str]:
-        """Return the names of the node's files that hold data of the type `record`. "any" selects all
-        files."""
+        """Return the names of the node's files that store a given type of record.
+
+        `record` is the name of the type, as the simulated program defines it, or "any" for all files.
+        """
         at = self._nodes[node]
         return [
             name
@@ -391,7 +396,11 @@ class SimCluster:
         self._clear_crash_points(self._nodes[node])
 
     def _trigger_matching_crash_points(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
-        """Cut the node's power if a crash point is set for this `step` of writing `data` to `file`."""
+        """Cut the node's power if a write has reached one of the node's crash points.
+
+        The node is writing `data` to `file`. `step` says how far the write has got, such as "written" or
+        "synced".
+        """
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.records(node, file, data)
         reached = [trap for trap in at.traps if trap[1] in ("any", *records)]

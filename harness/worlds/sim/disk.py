@@ -85,9 +85,9 @@ class _File:
             self.content = _apply_change(self.content, change)
 
     def make_durable(self, upto: int) -> None:
-        """Make the file's first `upto` changes durable, by applying them to its durable contents.
+        """Apply the file's first `upto` changes to its durable contents, skipping those already applied.
 
-        `upto` counts all changes since the file's first, including those that are already durable.
+        For example, if 3 changes are durable and `upto` is 5, the next 2 are applied.
         """
         count = max(0, upto - self.synced)
         for change in self.changes[:count]:
@@ -215,10 +215,10 @@ class Disk:
     # --- What a nemesis does
 
     def handle_process_death(self) -> None:
-        """Resolve the calls of `replace` that were in progress when the node's process died.
+        """Decide the outcome of the file replacements that were in progress when the node's process died.
 
-        Each is chosen at random to be discarded, or to take effect as an unsynced change. All other writes
-        are kept.
+        At random, each replacement is either discarded or kept as an unsynced change. All other writes are
+        kept.
         """
         for name, change in self._replacing.items():
             if self._draw_integer_below(2):

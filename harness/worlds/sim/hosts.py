@@ -86,7 +86,7 @@ class OneWayLink:
         self.latency_ns = self.ordinary_latency_ns + round(shape.latency_ms * MILLISECOND)
 
     def is_open(self) -> bool:
-        """Return whether packets can arrive: the target is powered on, and the wire is not cut."""
+        """Return whether packets can arrive: the target is powered on, and the link is not cut."""
         return self.target.up and not self.cut
 
     def is_open_both_ways(self) -> bool:

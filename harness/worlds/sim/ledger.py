@@ -36,7 +36,8 @@ class WriteReporter(Protocol):
     `WriteTracker`."""
 
     def report_to(self, ledger: WriteTracker) -> None:
-        """Start reporting to `ledger` the write requests that processes receive, and the writes they apply.
+        """Start notifying the tracker `ledger` whenever a process receives a write request or applies a
+        write.
 
         This affects only the processes that start after this call.
         """
@@ -45,10 +46,10 @@ class WriteReporter(Protocol):
 
 @dataclass(slots=True)
 class _ChangeRecord:
-    """The ledger's record of one write.
+    """The information that `WriteTracker` keeps about one write.
 
-    It counts the requests for the write, and lists the client operations that sent them and the effects that
-    they had.
+    It has the number of times that the write was requested, the client operations that requested it, and its
+    effects.
     """
 
     requests: int = 0

@@ -229,8 +229,8 @@ class SimulatedLoop(EndpointsLoopBase):
     def _run_once(self) -> None:
         """Run callbacks until `stop` is called.
 
-        This overrides one iteration of asyncio's loop. A simulation has no I/O to poll for between
-        iterations, so a single one covers the whole run.
+        In asyncio, this method runs one iteration of the loop, and polls for I/O. A simulation has no I/O, so
+        here one call runs the whole simulation.
         """
         ready = self._ready  # type: ignore[attr-defined]
         while not self._stopping:
@@ -562,8 +562,11 @@ class SimulatedLoop(EndpointsLoopBase):
     def add_signal_handler(  # type: ignore[override]
         self, sig: int, callback: Callable[..., object], *args: Any
     ) -> None:
-        """Register a signal handler: a simulated one for a process (see `Cluster.stop`), a real one for the
-        harness."""
+        """Register `callback` as the handler of the signal `sig`.
+
+        If the caller is a simulated process, the handler receives simulated signals, such as the one that
+        `Cluster.stop` sends. If the caller is the harness, it receives real signals.
+        """
         process = current_process()
         if process is not None:
             context = contextvars.copy_context()

@@ -188,7 +188,10 @@ class Network:
     async def connect(
         self, source: Host, factory: Callable[[], asyncio.BaseProtocol], address: Address
     ) -> tuple[ConnectionEnd, asyncio.BaseProtocol]:
-        """Open a connection from `source`, owned by the calling process or the harness."""
+        """Open a TCP connection from the host `source` to `address`, and return its transport and protocol.
+
+        The connection belongs to the caller, which is a simulated process or the harness.
+        """
         wire = self.get_link(source, self.find_host_by_address(address[0], source))
         began_ns = self.loop.now_ns
         for try_ns in CONNECT_TRIES_NS:

@@ -112,7 +112,7 @@ class Watch(Protocol):
 
 @runtime_checkable
 class StepRecorder(Protocol):
-    """A `Watch` that can also record the protocol steps of the processes."""
+    """An invariant checker (`Watch`) that can also record a trace of the processes' protocol steps."""
 
     def start_trace(self, now: Callable[[], float]) -> None:
         """Start recording steps. `now` returns the time in seconds."""

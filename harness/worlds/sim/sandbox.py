@@ -140,7 +140,8 @@ class AsyncioRunCalled(BaseException):
 def isolate_processes(loop: SimulatedLoop) -> Iterator[None]:
     """Isolate the simulated processes of `loop` from the real machine, for the duration of the block.
 
-    Their calls for the time, random numbers and the like are simulated. Other calls raise NotSimulated.
+    The processes get simulated time, random numbers and the like. Any other access to the real machine raises
+    NotSimulated.
     """
     global _sandboxed_loop, _hooked
     if _sandboxed_loop is not None:

@@ -298,10 +298,9 @@ class ConnectionEnd(asyncio.Transport):
             loop.call_at_ns(again_ns, self._retransmit, context=_KERNEL)
 
     def _check_ack_timeout(self) -> None:
-        """Time out the connection if the peer's acknowledgements have been blocked for too long.
+        """Break the connection with ETIMEDOUT if sent data has gone unacknowledged for too long.
 
-        They are blocked while the link from the peer is cut. If that link was healed and cut again, the
-        timeout restarts.
+        That happens while the link from the peer to this end is cut. The timeout counts from the latest cut.
         """
         since_ns, self._unacknowledged_since_ns = self._unacknowledged_since_ns, None
         back = self.wire.back
@@ -332,7 +331,8 @@ class ConnectionEnd(asyncio.Transport):
     # --- Keep-alive
 
     def start_keep_alive(self) -> None:
-        """Start the keep-alive timer, because the peer may have become unreachable."""
+        """Start the keep-alive timer, unless it is running. Call this when the peer may have become
+        unreachable."""
         if not self._keep_alive_pending and not self._gone:
             self._keep_alive_pending = True
             self._loop.call_at_ns(self._loop.now_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)

@@ -32,7 +32,10 @@ _CHUNK_BYTES = 1 << 16
 
 
 def main(control: io.FileIO, arguments: None) -> None:
-    """Run the harness's clients on this host, and execute their calls until the harness disconnects."""
+    """Run the harness's clients on this host, and execute their calls until the harness disconnects.
+
+    `control` is the stream from the harness. `arguments` is unused.
+    """
     outlet = os.dup(1)
     os.dup2(2, 1)  # so that a client's prints cannot corrupt the frames
     ours, theirs = socket.socketpair()

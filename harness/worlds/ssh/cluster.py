@@ -391,8 +391,9 @@ class SshCluster(DiskFaultCluster):
     def _probe_direct_connection(self, remote: SshConnection, greeting: Mapping[str, Any]) -> str | None:
         """Test whether this machine can reach the host over plain TCP, without an SSH tunnel.
 
-        Returns this machine's address on that connection, or None if it fails. The host must respond with the
-        random token from `greeting`, which proves that no other machine answered.
+        Returns the local IP address of the test connection, or None if the test fails. `greeting` is the
+        host's first message, which has a port and a random token. The port must respond with the token, which
+        proves that no other machine answered.
         """
         if remote.peer is None or remote.peer not in greeting["addresses"]:
             return None
@@ -590,7 +591,7 @@ class SshCluster(DiskFaultCluster):
                 raise one
 
     def _list_ports_exempt_from_reset(self) -> Sequence[int]:
-        """Return the SSH ports of all hosts."""
+        """Return the SSH ports of all hosts. The fault that resets TCP connections must spare these ports."""
         own = {machine.port for machine in self._machines.values()}
         return sorted(own | {one.host.port for one in self._remotes.values()})
 

@@ -196,7 +196,7 @@ class _HostsOptionParser:
     ) -> None:
         """Record the jump hosts (bastions) through which the `unselected` hosts are reached.
 
-        A host that the user did select may be one of these jump hosts, and must be recognized as such. `find`
+        This is needed to recognize a selected host that is really the jump host of an unselected one. `find`
         looks up a host by name.
         """
         for name in sorted(unselected):
@@ -258,7 +258,10 @@ def _split_at_commas(words: str) -> list[str]:
 
 
 def _split_selection(selection: str) -> list[str]:
-    """Split at commas and, as Ansible does, at the colons outside of IPv6 addresses."""
+    """Split a selection of hosts into its patterns: "db:&prod,!db3" becomes ["db", "&prod", "!db3"].
+
+    As in Ansible, both commas and colons separate patterns. An IPv6 address is not split.
+    """
     patterns = []
     for word in _split_at_commas(selection):
         patterns += (
@@ -275,9 +278,10 @@ def _parse_ip_address(name: str) -> IPv4Address | IPv6Address | None:
 
 
 def _is_in_other_network(host: Host, bastion: Host) -> bool:
-    """Return whether `host` is a different machine from the jump host `bastion`, which has the same address.
+    """Return whether `host` and the jump host `bastion` are different machines despite having the same
+    address.
 
-    They differ if the address is private, and the two are reached through unrelated jump hosts.
+    That is the case if the address is private, and they are reached through unrelated jump hosts.
     """
     address = _parse_ip_address(host.hostname)
     if address is None or host.jump is None or bastion.command is not None:

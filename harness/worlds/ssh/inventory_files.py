@@ -79,7 +79,10 @@ def list_directory(directory: Path) -> Iterator[Path]:
 
 
 def load_variables(directory: Path, name: str, notes: list[str]) -> Variables:
-    """Read the variables of one group or host from a group_vars or host_vars directory."""
+    """Read the Ansible variables of the group or host `name` from a group_vars or host_vars directory.
+
+    Warnings for the user are appended to `notes`.
+    """
     paths = (directory / f"{name}{suffix}" for suffix in _YAML_SUFFIXES)
     path = next(filter(os.path.exists, paths), None)
     if path is None or path.parent != directory or name == "..":

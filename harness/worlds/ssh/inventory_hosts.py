@@ -102,9 +102,10 @@ class InventoryHosts:
 
 
 def _read_settings(variables: Variables, entry: HostEntry, *keys: str) -> Iterator[tuple[str, str]]:
-    """Look up a host's connection settings, such as "user" or "port", and yield (key, value) pairs.
+    """Yield (key, value) for each of a host's connection settings in `keys`, such as "user" or "port".
 
-    `keys` names the settings. Those without a value are skipped. Raises SetupError for an invalid value.
+    The values come from the host's Ansible `variables`, or from the options in its inventory `entry`.
+    Settings without a value are skipped. Raises SetupError for an invalid value.
     """
     uses_ansible = any(name in variables for key in ("host", "user") for name in _VARIABLES[key]) or (
         entry.port is None and any(name in variables for name in _VARIABLES["port"])

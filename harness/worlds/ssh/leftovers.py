@@ -22,7 +22,7 @@ from splitbrain.harness.worlds.ssh.program import LaunchPlan
 
 
 def _get_records_directory() -> Path:
-    """Return the local directory that records the hosts which runs have used.
+    """Return the local directory in which runs record the hosts that they use.
 
     It has one file per host, because several runs may write at once.
     """

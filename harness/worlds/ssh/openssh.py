@@ -198,7 +198,10 @@ class SshHostResolver(ExitStack):
     def _record_proxy_command_hosts(
         self, command: str, host: Host, config: Path | None, where: str, depth: int
     ) -> None:
-        """Record the machines through which a ProxyCommand connects as jump hosts (bastions)."""
+        """Find the machines that the ProxyCommand `command` connects through, and record each as a jump host.
+
+        `host` is the destination of the command, and is not recorded.
+        """
         if (key := (command, host, config)) in self._proxies:
             return
         self._proxies.add(key)
@@ -310,10 +313,12 @@ class SshHostResolver(ExitStack):
         return self._caches[config]
 
     def _copy_config(self, config: Path | None) -> str:
-        """Copy the configuration file `config` to a temporary file for ssh to read, and return its path.
+        """Copy the configuration file `config` to a temporary file for ssh to read, and return the copy's
+        path.
 
-        If `config` is None, ssh's default files apply. The result is then "", unless $HOME was changed: ssh
-        ignores $HOME, so it needs a file that includes the configuration from there.
+        If `config` is None, ssh should read its default files, and this normally returns "". But ssh ignores
+        $HOME. So if $HOME was changed, this returns a temporary file that includes $HOME/.ssh/config and the
+        system's configuration.
         """
         if config not in self._copies:
             if config is not None:

@@ -30,10 +30,11 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]
 
 
 def why_unavailable() -> Sequence[str]:
-    """Return the reasons why this host's mechanisms for delaying and dropping packets do not work.
+    """Test whether this host can delay and drop packets, and return a reason for each method that fails.
 
-    The list is empty if netem works. It has one reason if only the fallback, netfilter queues, works, and two
-    if neither does. The test runs in a child process with a private network namespace.
+    netem is tested first. If it works, the result is empty. Otherwise the fallback, netfilter queues, is
+    tested too, so two reasons mean that neither works. The tests run in a child process with a private
+    network namespace.
     """
     read, write = os.pipe()
     child = os.fork()

@@ -60,12 +60,12 @@ class DirectoryToUpload:
 
 
 def make_harness_directory() -> DirectoryToUpload:
-    """Return a directory to upload that has the harness's own modules."""
+    """Bundle the harness's own modules for upload to a host."""
     return _make_package_directory("harness")
 
 
 def make_agent_directory() -> DirectoryToUpload:
-    """Return a directory to upload that has the reference system (`impl`), without its dependencies."""
+    """Bundle the reference system (`impl`), without its dependencies, for upload to a host."""
     return _make_package_directory("impl")
 
 
@@ -76,7 +76,10 @@ def _make_package_directory(package: str) -> DirectoryToUpload:
 
 
 def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> DirectoryToUpload:
-    """Return a directory to upload that has `files`, given as (local path, path in the directory) pairs."""
+    """Bundle `files` for upload to a host. Each is a pair of a local path and a path in the bundle.
+
+    `kind` becomes the prefix of the uploaded directory's name.
+    """
     return DirectoryToUpload(
         f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files)
     )
@@ -85,7 +88,7 @@ def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> D
 def make_libraries_directory(
     wanted: Sequence[packages.Package], kind: Mapping[str, Any]
 ) -> DirectoryToUpload:
-    """Return a directory to upload that has the `wanted` packages and their dependencies.
+    """Bundle the `wanted` packages and their dependencies for upload to a host.
 
     `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
     """
@@ -97,7 +100,7 @@ def make_libraries_directory(
 
 
 def make_client_directory(name: str, kind: Mapping[str, Any]) -> DirectoryToUpload | None:
-    """Return a directory to upload that has the package `name`, which a client on the host wants to import.
+    """Bundle the package `name` for upload to a host, where a client wants to import it.
 
     `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
     in the standard library.
@@ -116,10 +119,10 @@ def make_client_directory(name: str, kind: Mapping[str, Any]) -> DirectoryToUplo
 def _make_directory_from_wheels(
     name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]
 ) -> DirectoryToUpload:
-    """Return a directory to upload that has the packages built for another platform, which `kind` describes.
+    """Bundle the `wanted` packages for upload to a host whose platform, `kind`, differs from this machine's.
 
-    Their wheels are downloaded only when the directory's archive is created. That raises SetupError if there
-    are no matching wheels.
+    Their wheels are downloaded later, by `DirectoryToUpload.build_archive`, which raises SetupError if there
+    are no wheels for that platform.
     """
     pins = {
         one.name: f"{one.distribution.name}=={one.distribution.version}" for one in wanted if one.distribution
@@ -138,11 +141,13 @@ def _make_directory_from_wheels(
 
 
 def _download_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:
-    """Download and unpack those packages in `pins` that have a wheel for the platform `kind`.
+    """Download the packages' wheels for the platform `kind`, and unpack them into `directory`.
 
-    `pins` maps import names to requirements. A package without a wheel is replaced by a module that raises an
-    ImportError with the reason. The system may not need it: google-re2 serves one feature only, and has no
-    wheel for musl. Raises SetupError if no package has a wheel.
+    `pins` maps each package's import name to its pip requirement. Raises SetupError if no package has a
+    wheel.
+
+    If only some lack a wheel, each is replaced by a stub that raises ImportError, because it may never be
+    imported. For example, google-re2 has no wheel for musl, but only one feature needs it.
     """
     try:
         _download_wheels(kind, list(pins.values()), directory)

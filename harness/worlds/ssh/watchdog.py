@@ -92,7 +92,8 @@ def exit_with_watchdog() -> None:
 def main(control: io.FileIO, order: dict[str, Any]) -> None:
     """Relay data between the harness's SSH connection and the host's watchdog, until either side closes.
 
-    On a run's first connection, this starts the watchdog first.
+    `control` is the stream from the harness, and `order` has the run's settings. If this is the run's first
+    connection, the watchdog is started first.
     """
     try:
         if order["again"] and not os.path.exists(_LOCK):
@@ -129,7 +130,7 @@ def _write_all(target: int, data: bytes) -> None:
 
 
 def _connect_to_watchdog(run: str) -> socket.socket:
-    """Connect to the run's watchdog. Raises Refused if it has exited."""
+    """Connect to the run's watchdog. Raises HostUnavailableError if it has exited."""
     sock = socket.socket(socket.AF_UNIX)
     try:
         sock.connect(SOCKET)
@@ -173,8 +174,8 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
 def acquire_host_lock(run: str) -> int:
     """Acquire the lock that reserves this host for one run, and return its file descriptor.
 
-    If a run whose harness is gone holds the lock, wait for that run to end. Raises Refused if a live run
-    holds the lock, or if the wait times out.
+    If another run holds the lock but has lost its harness, wait for that run to end. Raises
+    HostUnavailableError if the other run is still active, or if the wait times out.
     """
     os.makedirs(RUN_DIRECTORY, exist_ok=True)
     deadline = time.monotonic() + _TAKE_OVER_SECONDS
@@ -192,9 +193,10 @@ def acquire_host_lock(run: str) -> int:
 
 
 def _request_host_release(run: str) -> None:
-    """Ask the watchdog of the run that is using this host to release the host for the new run `run`.
+    """Ask this host's current watchdog to give up the host, so that the new run `run` can use it.
 
-    Raises Refused if the watchdog declines. Otherwise the caller should try to acquire the host's lock again.
+    Raises HostUnavailableError if the watchdog declines. Otherwise the caller should try to acquire the
+    host's lock again.
     """
     with socket.socket(socket.AF_UNIX) as sock:
         try:
