@@ -33,7 +33,7 @@ from splitbrain.impl.simulation.raft.settings import (
     ClientLoad,
     Faults,
     SimulationParameters,
-    draw_swarm_setting,
+    draw_random_parameters,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
@@ -86,7 +86,7 @@ def go_through(faults: str, seeds: range) -> Tally:
     duration_ns, within_ns = (15_000, 20_000) if faults == "windows" else (2_000, 5_000)
     start = time.process_time()
     for seed in seeds:
-        setting = WINDOWS if faults == "windows" else draw_swarm_setting(Random(f"{seed} swarm"))
+        setting = WINDOWS if faults == "windows" else draw_random_parameters(Random(f"{seed} swarm"))
         simulation = Simulation(seed, setting)
         try:
             simulation.run(duration_ns * MILLISECOND_NS)

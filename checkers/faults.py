@@ -36,7 +36,7 @@ from splitbrain.harness.faults.timeline import (
     ClusterCondition,
     Fault,
     describe_target,
-    has_effect,
+    has_fault_taken_effect,
     list_cluster_conditions,
     list_effective_faults,
     list_injected_faults,
@@ -301,7 +301,11 @@ class Faults:
 
 def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
-    values = [fault.value for fault in done if isinstance(fault.value, dict) and not has_effect(fault.value)]
+    values = [
+        fault.value
+        for fault in done
+        if isinstance(fault.value, dict) and not has_fault_taken_effect(fault.value)
+    ]
     unwritten = {node for value in values for node in value.get("unwritten", ())}
     why = ""
     if unwritten:

@@ -68,9 +68,7 @@ class Set:
         for key, rows in sorted(rows_of.items()):
             reads = [row for row in rows if fs[row] == "read" and operations.outcome[row] == OK]
             if reads:
-                if why := describe.describe_error_if_read_is_not_list(
-                    history, int(operations.complete[reads[-1]])
-                ):
+                if why := describe.describe_malformed_set_read(history, int(operations.complete[reads[-1]])):
                     return self._build_unknown_verdict(why)
                 adds = [(row, _to_canonical_json(arguments[row])) for row in rows if fs[row] == "add"]
                 sets.append(

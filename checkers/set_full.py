@@ -85,7 +85,7 @@ class SetFull:
             if (
                 shown
                 and completion is not None
-                and (strange := describe.describe_error_if_read_is_not_list(history, completion.index))
+                and (strange := describe.describe_malformed_set_read(history, completion.index))
             ):
                 return Verdict(checker=self.name, valid="unknown", summary=strange)
             if invoke.f in ("add", "read"):

@@ -17,7 +17,7 @@ Verifies
     - duplicated: a scan has a message twice (unless `may_duplicate`);
     - reordered: offsets decrease in a scan, or a message precedes one that was acknowledged before it was
       sent.
-    `PublisherRecovery` verifies that no flush found its connection stalled.
+    `PublisherRecoveryChecker` verifies that no flush found its connection stalled.
 Does not verify
     that offsets are dense, or the order of messages that were in flight together. The verdict is unknown if
     no scan is complete.
@@ -47,7 +47,7 @@ _EXAMPLES_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
-class StreamContents:
+class StreamContentsChecker:
     """Checks that the stream has every acknowledged message, once and in order.
 
     It reports the first anomaly of each type.
@@ -88,7 +88,7 @@ class StreamContents:
 
 
 @dataclass(frozen=True, slots=True)
-class PublisherRecovery:
+class PublisherRecoveryChecker:
     """Checks that the publishers' open connections work again after the faults have healed.
 
     A connection that stays stalled, while a new connection works, is a liveness violation.

@@ -4,7 +4,7 @@ Verifies
     what the wrapped checker verifies. A violation of safety becomes `allowed`, with the same evidence, if
     - the system never promised the property (`Unpromised`);
     - it follows a fault after which the documentation permits data loss (`FaultExemptionWrapper`); or
-    - it concerns only writes that were read but never acknowledged (`UnacknowledgedWriteExemptionWrapper`).
+    - it concerns only writes that were read but never acknowledged (`CheckerAllowingUnacknowledgedWrites`).
 Does not verify
     that the exempting fault caused the violation: a violation that ends after the fault began is allowed,
     unless it is a value that no client wrote. Liveness verdicts are never changed, but they do not count
@@ -26,7 +26,7 @@ from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.timeline import (
     Fault,
     find_kills_that_forced_elections,
-    has_effect,
+    has_fault_taken_effect,
     list_injected_faults,
 )
 from splitbrain.harness.history import History, Op
@@ -76,7 +76,7 @@ def restrict_checker_to_promise(checker: Checker, promise: Promise | None, nodes
     if not promise.given:
         return Unpromised(checker)
     if not promise.durable_reads:
-        checker = UnacknowledgedWriteExemptionWrapper(checker)
+        checker = CheckerAllowingUnacknowledgedWrites(checker)
     return FaultExemptionWrapper(checker, promise.unless, nodes) if promise.unless else checker
 
 
@@ -178,7 +178,9 @@ class FaultExemptionWrapper:
         """
         kind = get_fault_kind(fault.kind, fault.value)
         is_known = fault.kind in KINDS
-        crashes = kind.kills or not is_known or (kind.restarts != "never" and has_effect(fault.value))
+        crashes = (
+            kind.kills or not is_known or (kind.restarts != "never" and has_fault_taken_effect(fault.value))
+        )
         if not crashes or (exemption.after == "power cut" and not kind.loses_unsynced):
             return
         nodes = set(exemption.nodes or self.nodes)
@@ -191,7 +193,7 @@ class FaultExemptionWrapper:
 
 
 @dataclass(frozen=True, slots=True)
-class UnacknowledgedWriteExemptionWrapper:
+class CheckerAllowingUnacknowledgedWrites:
     """A wrapper that reports a checker's violation as `allowed` if only unacknowledged writes are involved.
 
     It is for sets and registers in a system that may show a write before that write is durable.

@@ -23,7 +23,7 @@ from splitbrain.harness.store import (
     ADAPTER,
     FORMAT,
     WORKLOAD,
-    DeclaredPropertiesRecord,
+    AdapterAndWorldPropertiesRecord,
     TestRecord,
     VerdictSettingsRecord,
 )
@@ -236,12 +236,12 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
     )
 
 
-def collect_declared_properties(test: Test, world: World) -> DeclaredPropertiesRecord:
+def collect_declared_properties(test: Test, world: World) -> AdapterAndWorldPropertiesRecord:
     """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
     from splitbrain.harness.systems import Replicated
 
     system, options = test.system, test.options
-    return DeclaredPropertiesRecord(
+    return AdapterAndWorldPropertiesRecord(
         promise=test.promise,
         recovery_bound=system.recovery_bound(options),
         fault_seconds=system.fault_seconds(options),

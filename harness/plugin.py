@@ -267,7 +267,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if get_option_value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
-    if (unused := validate.explain_ineffective_fault_timing_option(config.option)) is not None:
+    if (unused := validate.explain_ignored_timing_option(config.option)) is not None:
         lines.append(f"splitbrain: {unused}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:

@@ -203,7 +203,7 @@ class AgentConfig:
     """The services defined in configuration files."""
     checks: tuple[CheckSpec, ...] = ()
     definition_tokens: dict[str, str] = field(default_factory=dict, repr=False)
-    """The `token` of each of these services and checks, by `records.make_definition_key`."""
+    """The `token` of each of these services and checks, by `records.make_service_or_check_key`."""
     watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
     """Whether script checks may be registered over HTTP."""

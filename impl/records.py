@@ -98,7 +98,7 @@ class CheckSpec(msgspec.Struct, frozen=True):
         return next((kind for kind, given in kinds.items() if given), "maintenance")
 
 
-def make_definition_key(row: Service | Check | CheckSpec) -> str:
+def make_service_or_check_key(row: Service | Check | CheckSpec) -> str:
     """Return "service/<id>" or "check/<id>", a key that tells a service from a check with the same id."""
     return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
 

@@ -168,7 +168,7 @@ class ServerRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="
     """A request that any server can execute. It is not forwarded to the leader."""
 
     @property
-    def has_effect(self) -> bool:
+    def has_side_effects(self) -> bool:
         """Whether handling the request changes anything. If so, it is never sent twice."""
         return False
 
@@ -191,9 +191,9 @@ CHANGES = (Command, LeaderRequest)
 """The requests that only the leader carries out."""
 
 
-def has_effect(request: Request[Any]) -> bool:
+def has_side_effects(request: Request[Any]) -> bool:
     """Return whether the request may change something, even if its response is lost."""
-    return request.has_effect if isinstance(request, ServerRequest) else isinstance(request, CHANGES)
+    return request.has_side_effects if isinstance(request, ServerRequest) else isinstance(request, CHANGES)
 
 
 class Reply(msgspec.Struct, Generic[Result_co], frozen=True):

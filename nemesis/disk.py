@@ -103,7 +103,7 @@ def build_broken_disk_package(
     specifications = [
         [target, condition]
         for condition in possible
-        for target in targets.filter_possible_targets(
+        for target in targets.filter_targets_by_cluster_size(
             nodes, "one", "minority", *(("majority", "all") if condition == "full" else ())
         )
     ]

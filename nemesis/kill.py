@@ -70,13 +70,13 @@ def schedule_kills(
         return schedule_fault_sequence(name, nodes, timing, random)
     if timing.short_reigns:
         return schedule_faults_on_new_leaders(name, timing, random, starts_again=True)
-    return schedule_faults(name, list_process_fault_targets(nodes, able), timing, random)
+    return schedule_faults(name, list_targets_for_kill_or_pause(nodes, able), timing, random)
 
 
-def list_process_fault_targets(nodes: int, able: frozenset[str]) -> list[str]:
+def list_targets_for_kill_or_pause(nodes: int, able: frozenset[str]) -> list[str]:
     """Return the targets, such as "leader" and "minority", that a kill or pause can have in this cluster."""
     several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
-    return [*targets.filter_possible_targets(nodes, *targets.PROCESS_TARGETS), *several]
+    return [*targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS), *several]
 
 
 # The name in earlier releases.

@@ -80,7 +80,7 @@ class NetworkNemesis:
         links, note = await _resolve_links(environment, operation.value["links"])
         shape, repeats = (
             values.parse_link_shape(operation.value),
-            values.parse_repeat_intervals(operation.value),
+            values.parse_flap_and_reset_intervals(operation.value),
         )
         farther = {
             link: replace(shape, latency_ms=shape.latency_ms + distances[link].latency_ms)

@@ -70,7 +70,7 @@ class PartitionNemesis:
             await environment.cluster.cut(())
             return {"cut": []}
         if operation.value in (SUCCESSION, SUCCESSOR):
-            grudge, note = await self._draw_leader_minority_grudge(
+            grudge, note = await self._draw_partition_isolating_leader(
                 environment, first=operation.value == SUCCESSION
             )
         else:
@@ -78,7 +78,7 @@ class PartitionNemesis:
         await environment.cluster.cut(grudge)
         return {"target": targets.get_target_name(operation.value), "cut": sorted(grudge), **note}
 
-    async def _draw_leader_minority_grudge(
+    async def _draw_partition_isolating_leader(
         self, environment: Environment, *, first: bool
     ) -> tuple[Grudge, dict[str, Any]]:
         """Choose a partition that puts the current leader on the minority side.
@@ -126,7 +126,7 @@ async def _draw_grudge(
         case "one":
             sides = grudges.split_one(nodes, targets.choose_one_node(environment))
         case str() if target.startswith(POSITION):
-            sides = grudges.split_one(nodes, targets.find_server_at_position(environment, target))
+            sides = grudges.split_one(nodes, targets.resolve_numbered_server_target(environment, target))
         case "halves":
             sides = grudges.bisect(nodes)
         case "random-halves" | "one-way":

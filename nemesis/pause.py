@@ -9,7 +9,7 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.kill import list_process_fault_targets
+from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
 from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
 from splitbrain.nemesis.sequences import (
     LATEST,
@@ -66,7 +66,7 @@ def build_pause_package(nodes: int, timing: FaultTiming, random: Random, able: f
         nemesis=PauseNemesis(),
         generator=schedule_fault_sequence("pause", nodes, timing, random)
         if is_fault_sequence_selected(timing)
-        else schedule_faults("pause", list_process_fault_targets(nodes, able), timing, random),
+        else schedule_faults("pause", list_targets_for_kill_or_pause(nodes, able), timing, random),
         final_generator=Operation("stop-pause"),
         marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )

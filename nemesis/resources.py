@@ -107,7 +107,10 @@ def _make_package_factory(name: str) -> Factory:
             capabilities=limits.needs,
             nemesis=ResourceLimitNemesis(name, limits),
             generator=schedule_faults(
-                name, targets.filter_possible_targets(nodes, "leader", "one", "minority"), timing, random
+                name,
+                targets.filter_targets_by_cluster_size(nodes, "leader", "one", "minority"),
+                timing,
+                random,
             ),
             final_generator=Operation(f"stop-{name}"),
             marks=(Mark(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),

@@ -88,7 +88,7 @@ def choose_one_node(environment: Environment) -> str:
     return node if node in running or not running else random.choice(running)
 
 
-def find_server_at_position(environment: Environment, target: str) -> str:
+def resolve_numbered_server_target(environment: Environment, target: str) -> str:
     """Return the server for a target of the form `node-N`. For example, `node-2` is the second server.
 
     Servers are counted within the fault's datacenter. If `--moment` has already chosen a node
@@ -161,7 +161,7 @@ async def describe_nodes_without_disk_writes(
     return {"unwritten": found} if found else {}
 
 
-def filter_possible_targets(nodes: int, *possible: str) -> list[str]:
+def filter_targets_by_cluster_size(nodes: int, *possible: str) -> list[str]:
     """Return the targets in `possible` that a cluster of `nodes` nodes allows. "minority" needs at least
     three nodes."""
     return [target for target in possible if nodes >= 3 or target != "minority"]
@@ -196,7 +196,7 @@ async def choose_nodes(
     elif target == "one":
         chosen = [environment.one or random.choice(cluster.nodes)]
     elif str(target).startswith(POSITION):
-        chosen = [find_server_at_position(environment, target)]
+        chosen = [resolve_numbered_server_target(environment, target)]
     elif target == "minority":
         chosen = random.sample(possible, len(possible) - compute_majority_size(len(possible)))
     elif target == "majority":

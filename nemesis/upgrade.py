@@ -86,7 +86,7 @@ class UpgradeNemesis:
 def build_upgrade_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
     that two versions run side by side."""
-    possible = targets.filter_possible_targets(nodes, "all", "minority", "one")
+    possible = targets.filter_targets_by_cluster_size(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",
         capabilities=frozenset({"upgrade"}),

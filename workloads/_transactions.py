@@ -96,7 +96,7 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
                 transaction.append(["r", after.keys[at].key, None])
             else:
                 transaction.append([after.write, after.keys[at].key, after.keys[at].writes + 1])
-                after = after._copy_with_write_counted(at)
+                after = after._copy_with_incremented_write_count(at)
         return Operation("txn", transaction, None, process, context.time), after
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -108,7 +108,7 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
         )
         return TransactionGenerator(self.write, keys, self.made, self.retired)
 
-    def _copy_with_write_counted(self, at: int) -> TransactionGenerator:
+    def _copy_with_incremented_write_count(self, at: int) -> TransactionGenerator:
         """Return a copy of the generator that has counted one more write to `keys[at]`. A key that reaches
         WRITES_PER_KEY is replaced by a new one."""
         one, made, retired = self.keys[at], self.made, self.retired

@@ -229,9 +229,7 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         thread, epoch = process % context.concurrency, context.time // gen.nanoseconds(EPOCH_SECONDS)
         place = (thread + epoch * self.rotates) % context.concurrency
         if 2 * place < context.concurrency:
-            operation, burst = self._draw_read_write_or_compaction(
-                context, self.mixes[epoch % len(self.mixes)]
-            )
+            operation, burst = self._draw_non_watch_operation(context, self.mixes[epoch % len(self.mixes)])
             following = replace(self, writes=self.writes + 1, burst=burst)
         else:
             operation, watcher = self._draw_watch_operation(context.random, self.watchers[thread])
@@ -254,7 +252,7 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
     def _copy_with_watcher(self, thread: int, watcher: WatcherState) -> RevisionGenerator:
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
-    def _draw_read_write_or_compaction(
+    def _draw_non_watch_operation(
         self, context: Context, mix: OperationMix
     ) -> tuple[Operation, WriteBurstState | None]:
         """Return the next write, read or compaction, and the updated burst state (None if the run does not

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.streams import PublisherRecovery, StreamContents
+from splitbrain.checkers.streams import PublisherRecoveryChecker, StreamContentsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import Indeterminate, Refused, Unanswered
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -72,8 +72,10 @@ class Stream(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = _list_promised_guarantees(test)
-        contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
-        return contents, PublisherRecovery(), *build_common_checkers(test)
+        contents = StreamContentsChecker(
+            may_duplicate="at-least-once" in model, is_consumed="consumed" in model
+        )
+        return contents, PublisherRecoveryChecker(), *build_common_checkers(test)
 
 
 def _list_promised_guarantees(test: Test) -> list[str]:
@@ -184,7 +186,7 @@ class StreamClient:
         match operation.f:
             case "publish":
                 return _require_acknowledgement(
-                    await _publish_and_list_acknowledged(self._client, operation.value, WAIT_SECONDS)
+                    await _publish_messages(self._client, operation.value, WAIT_SECONDS)
                 )
             case "flush":
                 return await self._check_connection_for_stall(*operation.value)
@@ -217,17 +219,17 @@ class StreamClient:
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:
             self._flushing_since = now
-        acknowledged = await _publish_and_list_acknowledged(self._client, [first], FLUSH_SECONDS)
+        acknowledged = await _publish_messages(self._client, [first], FLUSH_SECONDS)
         if acknowledged or now - self._flushing_since < STALL_SECONDS:
             return _require_acknowledgement(acknowledged)
         try:
             other = await self._connect()
             try:
-                on_other = await _publish_and_list_acknowledged(other, [control], FLUSH_SECONDS / 2)
+                on_other = await _publish_messages(other, [control], FLUSH_SECONDS / 2)
             finally:
                 await other.close()
             # The system may have recovered between the two publishes, so the old connection gets another try.
-            on_own = await _publish_and_list_acknowledged(self._client, [last], FLUSH_SECONDS / 2)
+            on_own = await _publish_messages(self._client, [last], FLUSH_SECONDS / 2)
         except Refused as error:  # the first message has been sent
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
@@ -235,9 +237,7 @@ class StreamClient:
         return _require_acknowledgement(on_other + on_own)
 
 
-async def _publish_and_list_acknowledged(
-    client: Publishing, messages: Sequence[Any], wait: float
-) -> list[list[Any]]:
+async def _publish_messages(client: Publishing, messages: Sequence[Any], wait: float) -> list[list[Any]]:
     return [list(record) for record in await client.publish(messages, wait)]
 
 

@@ -89,7 +89,7 @@ class Hunt:
                 options=[*self._release.options, f"--world={entry.world}"], seed=0, trials_max=count
             ),
         )
-        night.create(self._directory, record).close()
+        night.create_night(self._directory, record).close()
         seen: set[str] = set()
         with self._start(stdout=subprocess.DEVNULL) as process:
             is_running = True

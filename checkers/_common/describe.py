@@ -200,7 +200,7 @@ def _describe_attempted_operation(op: Op) -> str:
     return f"tried to {op.f}" + ("" if op.value is None else f" {format_value_shortened(op.value)}")
 
 
-def describe_error_if_read_is_not_list(history: History, event: int) -> str:
+def describe_malformed_set_read(history: History, event: int) -> str:
     """Return an error message if the read of a set returned neither a list nor None. Otherwise return "".
 
     `event` is the index of the read's completion.

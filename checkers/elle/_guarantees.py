@@ -115,7 +115,7 @@ def find_version_constraints(
 
 
 @njit(cache=True, nogil=True)
-def find_reads_missing_known_elements(
+def find_reads_with_vanished_elements(
     reads: NDArray[np.bool_],
     appends: NDArray[np.bool_],
     place: NDArray[np.int64],

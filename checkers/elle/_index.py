@@ -67,7 +67,7 @@ def find_writer(
 
 
 @njit(cache=True, nogil=True)
-def find_adjacent_accesses(
+def link_same_key_micro_operations(
     begin: NDArray[np.int64], key: NDArray[np.int64], writes: NDArray[np.bool_], keys: int
 ) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
     """For each read or write, find the previous access and the next write of its key in its transaction.

@@ -225,7 +225,7 @@ def _measure_common_prefix(lists: ListColumns, one: int, other: int, most: int) 
 
 
 @njit(cache=True, nogil=True)
-def match_reads_to_longest_list(
+def check_reads_are_prefixes(
     lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]
 ) -> NDArray[np.int64]:
     """Check that each list that was read is a prefix of the longest list that was read from the same key.
@@ -251,7 +251,7 @@ def find_committed_transactions(
     """Return a mask of the transactions that are known to have committed.
 
     Those are the `ok` transactions, and those of unknown outcome that appended an element which was read.
-    `seen` is the result of `match_reads_to_longest_list`.
+    `seen` is the result of `check_reads_are_prefixes`.
     """
     did = lists.ok.copy()
     for i in range(len(lists.key)):
@@ -664,4 +664,4 @@ def find_last_observed_append(
 
 # Earlier names.
 version_orders = build_version_orders
-read_prefixes = match_reads_to_longest_list
+read_prefixes = check_reads_are_prefixes

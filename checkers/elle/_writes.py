@@ -43,7 +43,9 @@ def index_writes(transactions: Transactions) -> WriteIndex:
     if second >= 0:
         raise build_duplicate_write_error(transactions, int(of[first]), int(of[second]), second)
     keys = len(transactions.keys)
-    previous, overwritten = _index.find_adjacent_accesses(transactions.begin, transactions.key, ~reads, keys)
+    previous, overwritten = _index.link_same_key_micro_operations(
+        transactions.begin, transactions.key, ~reads, keys
+    )
     return WriteIndex(of, reads, failed, slots, previous, overwritten)
 
 

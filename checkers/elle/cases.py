@@ -165,7 +165,7 @@ class _NonCycleAnomaly:
         return bool(self.columns.low[self.micro] >= 0)
 
     @property
-    def missing_initial_value_text(self) -> str:
+    def missed_initial_value_as_text(self) -> str:
         """The key's initial value as text, if the read should have shown it but did not. Otherwise ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
@@ -231,7 +231,7 @@ def _build_intermediate_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
 
 
 def _build_garbage_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    if first := found.missing_initial_value_text:
+    if first := found.missed_initial_value_as_text:
         return found.build_case(f"{found.read_description}, although {found.key} held {first} at first")
     what = f"{found.format_element(found.other)}, " if found.is_list else ""
     return found.build_case(f"{found.read_description}: {what}which no transaction wrote")

@@ -158,7 +158,9 @@ def find_cycles(
     """
     parts = _CyclicComponents(graph)
     found = CycleSearchResult(components=len(parts.bounds) - 1, largest=parts.largest)
-    exists = {family: parts.mark_components_with_cycle(family) for family in FAMILIES if family != "G-single"}
+    exists = {
+        family: parts.find_components_with_cycle_type(family) for family in FAMILIES if family != "G-single"
+    }
     searched = set(range(min(len(parts.bounds) - 1, COMPONENTS_MAX)))
     for having in exists.values():  # also show the kinds that only larger components have
         searched.update((COMPONENTS_MAX + np.flatnonzero(having[COMPONENTS_MAX:])[:EACH_KIND_MAX]).tolist())
@@ -296,7 +298,7 @@ class _CyclicComponents:
         nodes = self.nodes[self.bounds[part] : self.bounds[part + 1]]
         return [int(node) for node in nodes if node < self.graph.transactions]
 
-    def mark_components_with_cycle(self, family: str) -> NDArray[np.bool_]:
+    def find_components_with_cycle_type(self, family: str) -> NDArray[np.bool_]:
         """Return a mask of the components that have a cycle of the type `family` or a more severe type.
 
         `family` is a name such as "G1c".

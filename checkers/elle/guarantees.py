@@ -97,7 +97,7 @@ def find_violations(
         made = _concatenate_constraints(
             [
                 _select_constraints_by_reason(made, [OWN, WRITES_FOLLOW_READS]),
-                *_build_missing_append_constraints(transactions, writes, place),
+                *_build_constraints_for_missed_appends(transactions, writes, place),
             ]
         )
     else:
@@ -160,7 +160,7 @@ def explain_undecided_guarantees(models: Collection[str]) -> str:
     )
 
 
-def _build_missing_append_constraints(
+def _build_constraints_for_missed_appends(
     transactions: Transactions, appends: NDArray[np.bool_], place: Micros
 ) -> Iterator[VersionConstraints]:
     """Yield an unsatisfiable constraint for each list read that lacks an element which its client knew.
@@ -172,7 +172,7 @@ def _build_missing_append_constraints(
     pair.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.owning_transactions]
-    missed = _guarantees.find_reads_missing_known_elements(
+    missed = _guarantees.find_reads_with_vanished_elements(
         reads, appends, place, transactions.value, transactions.low, transactions.high, transactions.elements
     )
     for why, past in zip((READ_YOUR_WRITES, MONOTONIC_READS), missed, strict=True):

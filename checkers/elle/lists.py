@@ -47,7 +47,7 @@ class ListAppendHistory:
     `_lists.measure_reads_without_own_appends`."""
     prefix: NDArray[np.int64]
     """The same length if the view is a prefix of its key's order, and otherwise negative
-    (`_lists.match_reads_to_longest_list`)."""
+    (`_lists.check_reads_are_prefixes`)."""
     happened: NDArray[np.bool_]
     findings: _findings.NonCycleAnomalyTable
     dependencies: Graph
@@ -74,7 +74,7 @@ class ListAppendHistory:
         )
         view = _lists.measure_reads_without_own_appends(lists)
         orders = _lists.build_version_orders(lists, view, keys)
-        seen = _lists.match_reads_to_longest_list(lists, orders, view)
+        seen = _lists.check_reads_are_prefixes(lists, orders, view)
         happened = _lists.find_committed_transactions(lists, orders, seen)
         findings = _findings.allocate_anomaly_table()
         _lists.record_non_cycle_anomalies(lists, orders, seen, findings)

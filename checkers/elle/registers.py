@@ -136,7 +136,7 @@ class RwRegisterHistory:
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
-            chosen = self._add_readers_writers_and_concurrent_transactions(chosen)
+            chosen = self._include_related_transactions(chosen)
             if chosen.sum() > len(chosen) // 2:
                 break
             history = RwRegisterHistory.from_transactions(self.transactions.select(chosen))
@@ -146,9 +146,7 @@ class RwRegisterHistory:
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _add_readers_writers_and_concurrent_transactions(
-        self, chosen: NDArray[np.bool_]
-    ) -> NDArray[np.bool_]:
+    def _include_related_transactions(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Return the mask of transactions `chosen`, extended by the transactions that are related to them.
 
         A transaction is related if it read from a chosen one, or a chosen one read from it. The transactions

@@ -51,7 +51,7 @@ __all__ = [
     "SearchProblem",
     "SearchResult",
     "load",
-    "load_kernels",
+    "precompile_search_functions",
     "search_for_linearization",
 ]
 
@@ -154,7 +154,7 @@ def _max_or_zero(numbers: Ints) -> int:
 
 
 @cache
-def load_kernels() -> None:
+def precompile_search_functions() -> None:
     """Load or compile the search's Numba functions now, so that doing so uses none of a time limit."""
     nothing, start = np.array([-1, -1]), np.array([0, 2])
     for problem in (
@@ -315,6 +315,6 @@ def _grow_array(array: NDArray[Any]) -> NDArray[Any]:
 
 
 # Earlier names.
-load = load_kernels
+load = precompile_search_functions
 Problem = SearchProblem
 Result = SearchResult

@@ -250,7 +250,7 @@ def build_search_arrays(
         keep, written, finish, after, once = simplify_register_operations(
             kind, observed, written, start, finish, horizon, initial, values
         )
-        classes, class_count = _number_distinct_operations(kind, observed, written)
+        classes, class_count = _assign_ids_to_distinct_operations(kind, observed, written)
         values += 1
     else:
         keep = (kind != TABLE_READ_ONLY) | (finish < horizon)
@@ -289,7 +289,7 @@ def build_search_arrays(
         crashed[used - 1, SIZE] += 1
     crashed = crashed[:used].copy()
     if register:
-        _fill_unique_value_table(ops, once, table)
+        _index_observers_of_unique_values(ops, once, table)
         _fill_last_observable_time_of_writes(ops, crashed, values)
     makers = np.argsort(crashed[:, WRITTEN], kind="mergesort")
     return SearchArrays(
@@ -310,7 +310,7 @@ def build_search_arrays(
 
 
 @njit(cache=True, nogil=True)
-def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
+def _index_observers_of_unique_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
     """For each register value that is written only once, record in `table` which operations observe it.
 
     `once` is a mask of those values, and `ops` has the operations. `table` has a row for each value. Its
@@ -426,7 +426,9 @@ def _pack_crashed_operation_counters(crashed: Shorts) -> NDArray[np.uint64]:
 
 
 @njit(cache=True, nogil=True)
-def _number_distinct_operations(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
+def _assign_ids_to_distinct_operations(
+    kind: NDArray[np.int8], observed: Ints, written: Ints
+) -> tuple[Ints, int]:
     """Give each operation an id, from 0 up, so that operations with the same kind and values share an id.
 
     Return the ids, and the number of distinct ids.

@@ -177,7 +177,7 @@ def _translate_key_to_register_operations(
             return []
         if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
             return None
-        choices.append(tree.list_ways_to_match_writes_to_nodes(places, makers[piece], calls, nodes))
+        choices.append(tree.list_possible_writer_assignments(places, makers[piece], calls, nodes))
     if math.prod(map(len, choices)) > CHOICES_MAX:
         return None
     unread_values = {}
@@ -286,7 +286,7 @@ class _PrefixTree:
             node = self.before[node]
             yield node
 
-    def list_ways_to_match_writes_to_nodes(
+    def list_possible_writer_assignments(
         self, places: Sequence[int], makers: Sequence[int], calls: _KvOperations, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
         """For a string that was written several times, list the ways to match its writes to its occurrences.

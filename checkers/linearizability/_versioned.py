@@ -77,7 +77,7 @@ def check_versions(history: History, columns: RegisterOperations) -> tuple[Bytes
     return found
 
 
-def may_evidence_show_another_violation(
+def may_evidence_contradict_version_numbers(
     history: History, columns: RegisterOperations, evidence: Evidence
 ) -> bool:
     """Return whether the operations that `evidence` does not blame may contradict their version numbers.

@@ -278,7 +278,7 @@ class _LinearizabilityCheck:
 
             def choose_zone_or_version_evidence(by_values: ViolationCandidate) -> Evidence:
                 first = by_values.evidence()
-                is_mixed = _versioned.may_evidence_show_another_violation(self.history, columns, first)
+                is_mixed = _versioned.may_evidence_contradict_version_numbers(self.history, columns, first)
                 return build_version_evidence(by_values.key) if is_mixed else first
 
             self.violations = [
@@ -433,7 +433,7 @@ class _LinearizabilityCheck:
             return
         from splitbrain.checkers.linearizability import _search
 
-        _search.load_kernels()
+        _search.precompile_search_functions()
         workers = min(len(objects), os.cpu_count() or 1)
         memory_bytes_max = self.checker.memory_limit // workers
         end = time.monotonic() + self.checker.time_limit

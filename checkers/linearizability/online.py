@@ -243,7 +243,7 @@ class OnlineRegisterChecker:
             return self._check_read(key, op, begun) if kind == "ok" else None
         begun.open = False
         if kind == "ok":
-            return None if begun.chain is not None else self._record_write_took_effect(key, begun, op)
+            return None if begun.chain is not None else self._mark_write_as_applied(key, begun, op)
         if kind == "fail":
             if begun.chain is not None:
                 return _build_violation(op, "read of a failed write", f"{_format_value(begun)} had been read")
@@ -289,7 +289,7 @@ class OnlineRegisterChecker:
             return _build_unwritten_value_violation(op, op.value)
         chain = version.chain
         if chain is None:
-            violation = self._record_write_took_effect(key, version, op)
+            violation = self._mark_write_as_applied(key, version, op)
             if violation is not None:
                 return violation
             chain = version.chain
@@ -303,7 +303,7 @@ class OnlineRegisterChecker:
             key.record_observation(chain, start)
         return None
 
-    def _record_write_took_effect(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
+    def _mark_write_as_applied(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
         """Record that the write of `version` took effect, as the completion `op` proves.
 
         If that write is a cas, the write of its expected value must have taken effect too, and so on. Return

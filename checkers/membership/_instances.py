@@ -30,7 +30,7 @@ class ServiceInstance:
     left_ns: float = inf
     """The time from which the instance is certainly deregistered."""
 
-    def may_node_have_been_replaced(self, membership: MembershipHistory, end_ns: int) -> bool:
+    def is_on_possibly_replaced_node(self, membership: MembershipHistory, end_ns: int) -> bool:
         """Return whether a fault may have replaced the node on which this service instance is registered.
 
         Any fault with unknown effects may have done so, if it was active while the instance was registered.

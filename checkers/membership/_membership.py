@@ -92,7 +92,7 @@ class MembershipHistory:
             if mine[at].end_ns <= end_ns:
                 yield mine[at]
 
-    def find_healthy_intervals(self) -> Iterator[tuple[StablePeriod, frozenset[str]]]:
+    def find_fully_connected_periods(self) -> Iterator[tuple[StablePeriod, frozenset[str]]]:
         """Yield (interval, agents) for each group of running agents that could all reach each other.
 
         The interval lasts as long as the group stays the same. A change elsewhere in the cluster does not end

@@ -75,7 +75,7 @@ class Discovery:
         )
         check = _DiscoveryCheck(self.bound, MembershipHistory.from_history(history, nodes), ran, looks)
         check.check_unregistered_instances()
-        for stretch, component in check.membership.find_healthy_intervals():
+        for stretch, component in check.membership.find_fully_connected_periods():
             if component.issuperset(self.servers):
                 check.check_lookups_in_stable_period(stretch, component)
         validities: list[Validity] = ["valid"]
@@ -173,7 +173,7 @@ class _DiscoveryCheck:
                 since_ns = look.begin.time - bound_ns
                 if since_ns < stretch.begin_ns:
                     continue
-                if one.may_node_have_been_replaced(self.membership, look.end.time):
+                if one.is_on_possibly_replaced_node(self.membership, look.end.time):
                     continue
                 if there and one.runs_ns <= since_ns and look.end.time <= one.leaves_ns:
                     self.judged += 1

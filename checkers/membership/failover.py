@@ -91,7 +91,7 @@ class Failover:
         ]
         for asked, answered in answers:
             check.check_unregistered_instances(asked, answered)
-        for stretch, component in check.membership.find_healthy_intervals():
+        for stretch, component in check.membership.find_fully_connected_periods():
             check.measure_outages(answers, stretch, component)
             for asked, answered in answers:
                 settled = asked.time - stretch.begin_ns >= self.bound * 1e9
@@ -196,7 +196,7 @@ class _FailoverCheck:
         def is_running(one: ServiceInstance) -> bool | None:
             """Return whether the instance is running and reachable, or None if that is unknown or changed
             recently."""
-            if one.may_node_have_been_replaced(self.membership, answered.time):
+            if one.is_on_possibly_replaced_node(self.membership, answered.time):
                 return None
             if one.node not in component or one.left_ns <= since_ns:
                 return False

@@ -89,8 +89,8 @@ class Gossip:
                 checker=self.name, valid="unknown", summary=f"No agent's view was ever sampled; {bounds}."
             )
         found = _GossipFindings()
-        for stretch, component in membership.find_healthy_intervals():
-            self._check_live_members_seen_alive(membership, stretch, component, found)
+        for stretch, component in membership.find_fully_connected_periods():
+            self._check_connected_members_appear_alive(membership, stretch, component, found)
             self._check_agreement_on_left_or_failed(membership, stretch, component, found)
         for observer in membership.nodes:
             for stretch, target in membership.find_unreachable_intervals(observer):
@@ -104,7 +104,7 @@ class Gossip:
 
     # --- The rules -----------------------------------------------------------------------------------------
 
-    def _check_live_members_seen_alive(
+    def _check_connected_members_appear_alive(
         self,
         membership: MembershipHistory,
         stretch: StablePeriod,

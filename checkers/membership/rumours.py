@@ -73,7 +73,7 @@ class UserEvents:
             sorted({look.node for look in looks} | {one.node for one in fired})
         )
         check = _UserEventCheck(self, MembershipHistory.from_history(history, nodes), fired, looks)
-        check.check_for_phantom_duplicate_or_forgotten_events()
+        check.check_reports_of_delivered_events()
         check.check_delivery_deadlines()
         validities: list[Validity] = ["valid"]
         if check.evidence:
@@ -174,7 +174,7 @@ class _UserEventCheck:
     seconds: list[float] = field(default_factory=list)
     unseen: int = 0
 
-    def check_for_phantom_duplicate_or_forgotten_events(self) -> None:
+    def check_reports_of_delivered_events(self) -> None:
         """Check that agents deliver only fired events, deliver none twice, and forget none."""
         begun = {one.name: one for one in self.fired}
         last: dict[str, _DeliveredEventsReport] = {}
@@ -210,7 +210,7 @@ class _UserEventCheck:
     def check_delivery_deadlines(self) -> None:
         """Check that every agent which was fully connected to an event's sender delivered the event in
         time."""
-        stretches = list(self.membership.find_healthy_intervals())
+        stretches = list(self.membership.find_fully_connected_periods())
         by_node: dict[str, list[_DeliveredEventsReport]] = {}
         for look in self.looks:
             by_node.setdefault(look.node, []).append(look)

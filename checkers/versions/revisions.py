@@ -117,7 +117,7 @@ class Revisions:
                 _check_event_order,
                 _check_missed_events,
                 _check_progress_and_cancellation,
-                _check_progress_revision_lower_bound,
+                _check_progress_not_before_watch_start,
             ):
                 yield from check(log, watch)
 
@@ -329,7 +329,7 @@ def _check_progress_and_cancellation(log: RevisionLog, watch: Watch) -> Iterator
             return
 
 
-def _check_progress_revision_lower_bound(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
+def _check_progress_not_before_watch_start(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly for the watch's first progress notification with a revision below `watch.start - 1`.
 
     A client that resumed the watch from that revision would start too early.

@@ -307,7 +307,7 @@ def _check_input_path(path: Path, options: argparse.Namespace) -> tuple[Results,
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
         return _check_stored_run_or_history_file(path, options)
     with tempfile.TemporaryDirectory() as directory:
-        embedded_run.unpack(path, Path(directory))
+        embedded_run.unpack_run_files(path, Path(directory))
         return _check_stored_run_or_history_file(Path(directory), options, untrusted=not options.trust)
 
 

@@ -100,7 +100,7 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter,
     seed = get_option_value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
     planned = session.create_hunt_record(space, budget, seed, options.trials)
-    return record.create(root, planned), space
+    return record.create_night(root, planned), space
 
 
 def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
@@ -149,7 +149,9 @@ def _require_trust_to_resume_hunt(writer: RecordWriter) -> None:
 
     assert writer.record.hunt is not None
     unfinished = [entry for entry in writer.record.entries if entry.state not in ("done", "skipped")]
-    night.check_trust(writer, [*build_placeholder_trials(writer.record.hunt.options), *unfinished])
+    night.require_trust_to_resume_entries(
+        writer, [*build_placeholder_trials(writer.record.hunt.options), *unfinished]
+    )
 
 
 def _format_resume_hint(writer: RecordWriter, root: Path) -> str:

@@ -109,7 +109,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
         if options.resume:
             writer = _open_night_to_resume(root, options)
         else:
-            writer = record.create(root, *_plan_night_and_hunts(options, options.plan))
+            writer = record.create_night(root, *_plan_night_and_hunts(options, options.plan))
         try:
             if options.resume and not options.trust:
                 _require_trust_to_resume_night(writer)
@@ -200,7 +200,7 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
     return writer
 
 
-def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
+def require_trust_to_resume_entries(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
     """Raise TrustRequired if resuming these entries of a stored night requires the `--trust` flag.
 
     For example, the flag is required if an entry has an option such as `--hosts`, or names untrusted code.
@@ -249,7 +249,9 @@ def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> s
 def _require_trust_to_resume_night(writer: RecordWriter) -> None:
     from splitbrain.harness.hunt import nightly
 
-    check_trust(writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)])
+    require_trust_to_resume_entries(
+        writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)]
+    )
 
 
 def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:

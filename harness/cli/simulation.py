@@ -110,12 +110,12 @@ def add_simulation_commands(commands: Any) -> None:
         help="the file for the shrunk scenario (default: the input's name with .small.json)",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_StoreAndMarkGivenAction)
+    add_options(of_seed.add_argument, "shrink", store=_ExplicitOptionAction)
     add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
-class _StoreAndMarkGivenAction(argparse.Action):
+class _ExplicitOptionAction(argparse.Action):
     """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
 
     This distinguishes an option that the user set to its default value from one that the user left out.
@@ -152,7 +152,7 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     from splitbrain.harness.simulation.sweep import SweepPlan
 
     validate.validate_options(options)
-    if (unused := validate.explain_ineffective_fault_timing_option(options)) is not None:
+    if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
     plan = SweepPlan.from_options(options, workloads.named(get_option_value(options, "workload")))
     refusals = {

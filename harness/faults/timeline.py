@@ -220,7 +220,7 @@ def describe_target(value: Any) -> str | None:
     return target if how is None else f"{target} ({how})"
 
 
-def has_effect(value: Any) -> bool:
+def has_fault_taken_effect(value: Any) -> bool:
     """Return whether a fault affected anything. `value` is the result of the operation that started it.
 
     For example, a fault has no effect if its target was already down, had no data to damage, or had no
@@ -299,7 +299,7 @@ def list_effective_faults(history: History) -> list[Fault]:
     return [
         fault
         for fault in list_injected_faults(history)
-        if has_effect(fault.value) and _has_lasted_long_enough_to_matter(fault, known)
+        if has_fault_taken_effect(fault.value) and _has_lasted_long_enough_to_matter(fault, known)
     ]
 
 
@@ -483,5 +483,5 @@ class NodeRestartTimeline:
 # Earlier names.
 TOLD_LATER = STOP_FIELDS
 meant = describe_target
-hits = has_effect
+hits = has_fault_taken_effect
 faults = list_injected_faults

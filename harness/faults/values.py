@@ -38,7 +38,7 @@ class _CrashPointValue(_NodeListValue):
     absence: Seconds | None = None
 
 
-class RepeatIntervals(msgspec.Struct):
+class FlapAndResetIntervals(msgspec.Struct):
     """How often a network fault flaps its links and resets their connections, in seconds. 0 means never."""
 
     flap_seconds: Seconds = 0.0
@@ -50,7 +50,7 @@ class RepeatIntervals(msgspec.Struct):
 Links = Literal["all", "one", "leader", "to-one", "from-one", "pair", "half", "between"]
 
 
-class _NetworkFaultValue(RepeatIntervals, kw_only=True):
+class _NetworkFaultValue(FlapAndResetIntervals, kw_only=True):
     links: Links | list[tuple[str, str]]
 
 
@@ -91,7 +91,7 @@ OBSERVED = frozenset({"restarted", "lookups", "unverified"})
 _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
 
 _NO_SHAPE = frozenset(
-    {"links", "target", "note", "reset", *RepeatIntervals.__struct_fields__, *OBSERVED, *_OF_MOMENT}
+    {"links", "target", "note", "reset", *FlapAndResetIntervals.__struct_fields__, *OBSERVED, *_OF_MOMENT}
 )
 """The fields of a network fault's value that are not fields of `Shape`."""
 
@@ -121,7 +121,7 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
                 return str(error)
             return None
         case _ClockSkewValue():
-            return _find_unknown_node(order.clocks, nodes) or _find_error_by_constructing(
+            return _find_unknown_node(order.clocks, nodes) or _find_constructor_error(
                 Skew, order.clocks.values()
             )
         case _CrashPointValue() if order.leader is not None and order.absence is None:
@@ -133,9 +133,7 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
     raise AssertionError(order)
 
 
-def _find_error_by_constructing(
-    kind: Callable[..., object], values: Iterable[Mapping[str, Any]]
-) -> str | None:
+def _find_constructor_error(kind: Callable[..., object], values: Iterable[Mapping[str, Any]]) -> str | None:
     for fields in values:
         try:
             kind(**fields)
@@ -149,13 +147,13 @@ def parse_link_shape(value: Mapping[str, Any]) -> Shape:
     ValueError for an invalid field."""
     fields = {name: item for name, item in value.items() if name not in _NO_SHAPE}
     if unknown := sorted(fields.keys() - NEEDS.keys()):
-        known = ", ".join([*NEEDS, *RepeatIntervals.__struct_fields__])
+        known = ", ".join([*NEEDS, *FlapAndResetIntervals.__struct_fields__])
         raise ValueError(f"nothing of a link is called {' or '.join(unknown)}; there are {known}")
     return msgspec.convert(fields, Shape)
 
 
-def parse_repeat_intervals(value: Mapping[str, Any]) -> RepeatIntervals:
-    return msgspec.convert(value, RepeatIntervals)
+def parse_flap_and_reset_intervals(value: Mapping[str, Any]) -> FlapAndResetIntervals:
+    return msgspec.convert(value, FlapAndResetIntervals)
 
 
 def find_required_capabilities(value: Mapping[str, Any]) -> frozenset[str]:

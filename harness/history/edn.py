@@ -34,7 +34,7 @@ class EdnError(ValueError):
         self.at_end = at_end
 
 
-class TooLarge(EdnError):
+class EdnLimitExceeded(EdnError):
     """An element exceeds the reader's `depth_max` or `digits_max`."""
 
     def __init__(self, line: int, what: Literal["depth", "digits"]) -> None:
@@ -116,7 +116,7 @@ def parse_value(text: str) -> Any:
             raise EdnError(1, f"{len(forms)} values, not one") from None
         return forms[0][1]
     if not _is_within_depth_limit(found):
-        raise TooLarge(1, "depth")
+        raise EdnLimitExceeded(1, "depth")
     return found
 
 
@@ -165,7 +165,7 @@ def loads(
             element = int(word)
         elif kind == "open":
             if len(stack) >= depth_max:
-                raise TooLarge(line_at(token.start(kind)), "depth")
+                raise EdnLimitExceeded(line_at(token.start(kind)), "depth")
             if enclosed and not stack and word not in _CLOSES and "#_" not in prefixes:
                 raise EdnError(line_at(token.start(kind)), "a map stands outside the enclosing vector")
             stack.append((bracket, start, items, prefixes, conflated_before))
@@ -198,7 +198,7 @@ def loads(
             raise EdnError(line_at(token.start(kind)), f"unexpected {rest!r}", at_end=word == '"')
         else:
             if len(word) > digits_max and _NUMERIC.match(word):
-                raise TooLarge(line_at(token.start(kind)), "digits")
+                raise EdnLimitExceeded(line_at(token.start(kind)), "digits")
             try:
                 element = _parse_atom(kind, word)
             except (ValueError, OverflowError) as error:

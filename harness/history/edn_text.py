@@ -32,7 +32,7 @@ def parse_elements_with_limits(
     depth, digits = limits.NESTING.default, limits.NUMBER.default
     try:
         yield from edn.loads(text, enclosed, depth_max=depth, digits_max=digits, map_lines=map_lines)
-    except edn.TooLarge as error:
+    except edn.EdnLimitExceeded as error:
         limit = limits.NESTING if error.what == "depth" else limits.NUMBER
         raise limits.LimitExceeded(str(error.line).join(place.rsplit("{line}", 1)), limit) from None
 

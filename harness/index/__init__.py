@@ -46,7 +46,7 @@ def update(root: Path, *, again: bool = False) -> Path:
     Return the path of the store's main page, which shows the last night. With `again`, rewrite the pages of
     all recent nights, as is needed after reports were deleted.
     """
-    with digests.open_locked_digest_file(root) as kept:
+    with digests.open_locked_summary_file(root) as kept:
         seen = nights.read_store(root, kept)
         try:
             _write_pages(seen, _list_nights_with_stale_pages(seen, again))
@@ -109,7 +109,7 @@ def _write_pages(seen: StoreSnapshot, names: Sequence[str]) -> None:
         formats.check_directory_formats(paths.require_safe_path(folder))
     for folder in folders:
         folder.mkdir(parents=True, exist_ok=True)
-    seen = seen.with_pages(names)
+    seen = seen.copy_with_night_pages(names)
     for name, folder in zip(names[:-1], folders, strict=False):
         _write_night_files(folder, build_night_view(seen, name), within=True)
     last = build_night_view(seen)

@@ -115,12 +115,12 @@ def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
         tries = np.flatnonzero(could)
         bug = _build_bug(system, symptom, runs, mine, tries, nights[-1])
         failed = any(runs[at].outcome in FAILED for at in mine)
-        if failed or not _should_drop_inconclusive_reason(bug, runs[mine[-1] + 1 :]):
+        if failed or not _is_inconclusive_problem_obsolete(bug, runs[mine[-1] + 1 :]):
             found.append(bug)
     return sorted(found, key=_bug_sort_key)
 
 
-def _should_drop_inconclusive_reason(doubt: Bug, since: Sequence[RunSummary]) -> bool:
+def _is_inconclusive_problem_obsolete(doubt: Bug, since: Sequence[RunSummary]) -> bool:
     """Return whether the index should stop listing a problem that made earlier runs inconclusive.
 
     `doubt` is the problem, and `since` has the runs after its last occurrence. The problem is dropped if it

@@ -43,7 +43,7 @@ def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
     """
     path = Path(name)
     if (path / "test.json").is_file():
-        return ComparedRuns(name, [_read_digest(path)])
+        return ComparedRuns(name, [_read_run_summary(path)])
     wanted = path.resolve().name if path.is_dir() else name
     plain = re.sub(r"\D", "", wanted)
     for night in reversed(seen.nights):
@@ -72,7 +72,7 @@ def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
     )
 
 
-def _read_digest(folder: Path) -> RunSummary:
+def _read_run_summary(folder: Path) -> RunSummary:
     run = folder.resolve()
     try:
         results = store.read_results(folder)

@@ -87,7 +87,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
 
     `run` is the run's directory, relative to the store. `night` is the name of the night that it belongs to.
     """
-    if _is_legacy_verdict_on_allowed_stale_reads(test, results):
+    if _was_wrongly_stored_as_invalid(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
     return RunSummary(
         format=formats.DIGEST,
@@ -104,11 +104,11 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
         seconds=round(results.seconds, 3),
         operations=results.operations,
-        figures=_read_metrics(results),
+        figures=_extract_metrics_or_empty(results),
     )
 
 
-def _is_legacy_verdict_on_allowed_stale_reads(test: TestRecord, results: Results) -> bool:
+def _was_wrongly_stored_as_invalid(test: TestRecord, results: Results) -> bool:
     """Return whether an old run's stored outcome `invalid` should be read as `allowed`.
 
     The first release did not have the outcome `allowed`. It stored `invalid` for stale reads, even if the
@@ -156,7 +156,7 @@ def _list_non_default_options(test: TestRecord) -> Iterator[str]:
     yield from (f"--setting={name}={value}" for name, value in test.extra.items() if name not in test.drawn)
 
 
-def _read_metrics(results: Results) -> dict[str, float]:
+def _extract_metrics_or_empty(results: Results) -> dict[str, float]:
     """Return the run's metrics, such as its latency, from the `details` of its verdicts.
 
     Return `{}` if the details have an unexpected form.
@@ -184,7 +184,7 @@ def _extract_metrics(results: Results) -> Iterator[tuple[str, float]]:
 # --- The file ----------------------------------------------------------------------------------------------
 
 
-class DigestFile:
+class RunSummaryFile:
     """The store's runs.jsonl file, which has a summary line for each run, opened and locked for appending."""
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
@@ -207,7 +207,7 @@ class DigestFile:
 
 
 @contextmanager
-def open_locked_digest_file(root: Path) -> Iterator[DigestFile]:
+def open_locked_summary_file(root: Path) -> Iterator[RunSummaryFile]:
     """Open the store's runs.jsonl for appending, and hold its lock within the `with` block. Raises
     StoreError.
     """
@@ -221,7 +221,7 @@ def open_locked_digest_file(root: Path) -> Iterator[DigestFile]:
             # Go on even if a stalled process keeps the lock: appended lines do not overwrite each other.
             file_locks.acquire(file, seconds=_LOCK_SECONDS)
             file.seek(0)
-            yield DigestFile(path, file)
+            yield RunSummaryFile(path, file)
     except OSError as error:  # closing the file can also fail, on a full disk
         raise store.make_unwritable_error(path, error) from error
 

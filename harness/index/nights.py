@@ -25,7 +25,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.index import digests
-from splitbrain.harness.index.digests import DigestFile, RunSummary
+from splitbrain.harness.index.digests import RunSummary, RunSummaryFile
 from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
@@ -91,12 +91,12 @@ class StoreSnapshot:
     new: frozenset[str]
     """The nights that have gained a run since the index was last updated."""
 
-    def with_pages(self, names: Iterable[str]) -> StoreSnapshot:
+    def copy_with_night_pages(self, names: Iterable[str]) -> StoreSnapshot:
         """Return a copy with `names` added to the set of nights that have an HTML page."""
         return replace(self, pages=self.pages | frozenset(names))
 
 
-def read_store(root: Path, kept: DigestFile | None = None) -> StoreSnapshot:
+def read_store(root: Path, kept: RunSummaryFile | None = None) -> StoreSnapshot:
     """Scan the store, and return a snapshot of its runs and nights. Raises StoreError.
 
     `kept` is the open runs.jsonl file. If it is given, summaries of newly found runs are appended to it.

@@ -158,7 +158,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
-                for entry in _expand_runs_table_to_entries(table, given, seed):
+                for entry in _build_entries_from_table(table, given, seed):
                     entries.setdefault(entry.key, entry)
             except (PlanError, WrongOption, UnknownName) as error:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
@@ -256,7 +256,7 @@ def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
 # --- From tables to runs -----------------------------------------------------------------------------------
 
 
-def _expand_runs_table_to_entries(
+def _build_entries_from_table(
     table: dict[str, Any], given: Sequence[str], seed: int
 ) -> Iterator[EntryRecord]:
     """Yield a plan entry for each combination of the values in one [[runs]] table of the plan file.

@@ -41,7 +41,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
     )
 
 
-def delete_history_logs_and_data(directory: Path) -> None:
+def delete_run_files_except_records(directory: Path) -> None:
     """Delete the history, logs and data of a run."""
     for path in directory.iterdir():
         if path.is_dir() and not path.is_symlink():

@@ -218,12 +218,12 @@ class EntryRunner:
         known = set(self._trial.known_causes)
         if self._trial.night:
             with suppress(store.StoreError, OSError):
-                known |= night.read(Path(self._trial.night)).list_symptoms(before=run.folder)
+                known |= night.read(Path(self._trial.night)).list_failure_names(before=run.folder)
         return not known.issuperset(run.trial.symptoms)
 
     def _delete_unneeded_files(self, directory: Path, results: Results, done: RunRecord) -> None:
         if results.outcome in store.KEPT:
-            trial.delete_history_logs_and_data(directory)
+            trial.delete_run_files_except_records(directory)
         elif not (self._has_new_symptom(done) and done is self.entry.trial_runs[0]):
             trial.delete_node_data(directory)
 

@@ -56,7 +56,7 @@ def check_nightly_options(options: Options) -> None:
             raise WrongOption(f"--{name}: it has no effect without --nightly")
 
 
-def explain_ineffective_fault_timing_option(options: Options) -> str | None:
+def explain_ignored_timing_option(options: Options) -> str | None:
     """Return a message if `--interval` or `--fault-duration` is given for a run without faults, or else None.
 
     This is not an error in `validate_options`, because a nightly plan applies one interval to all its

@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import embedded_run, formatting, pages
-from splitbrain.harness.report.run_files import Run, load, read_source_files
+from splitbrain.harness.report.run_files import Run, load, read_source_and_config_files
 
 if TYPE_CHECKING:
     import numpy as np
@@ -73,8 +73,8 @@ def render_page(run: Run) -> str:
         bokeh=_compress_to_base64(bokeh.encode()),
         data=_compress_to_base64(_encode_json(data)),
         protocol=data.get("protocol"),
-        carried=embedded_run.pack(run.directory),
-        texts=read_source_files(run),
+        carried=embedded_run.pack_run_files(run.directory),
+        texts=read_source_and_config_files(run),
         **shown,
     )
 
@@ -106,8 +106,11 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
     for verdict in run.results.verdicts if run.results is not None else []:
         for one in verdict.evidence:
-            drawn = evidence.lay_out(history, one, lasted) if history is not None else None
-            order, cyclic = linearization.lay_out(history, one, lasted), cycle.lay_out(history, one)
+            drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
+            order, cyclic = (
+                linearization.lay_out_diagram(history, one, lasted),
+                cycle.lay_out_diagram(history, one),
+            )
             pictures.append((verdict, one, drawn, order, cyclic))
     if "operations" in data:
         data["operations"]["offending"] = sorted(

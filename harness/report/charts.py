@@ -22,11 +22,11 @@ import numpy as np
 
 from splitbrain.harness.report import series
 from splitbrain.harness.report.figures import (
+    BokehDataSource,
+    BokehModel,
     Figure,
-    Model,
-    Source,
     make_fixed_ticker,
-    map_attributes_to_columns,
+    map_glyph_attributes_to_columns,
 )
 from splitbrain.harness.report.figures import serialize_document as bokeh_document
 from splitbrain.harness.report.formatting import format_duration
@@ -40,7 +40,7 @@ MARKERS = ("circle", "square", "triangle", "diamond")
 """The scatter marker of each operation function, in order. Further functions share the last marker."""
 DATACENTERS = ("#4477aa", "#ccbb44", "#228833", "#aa3377", "#66ccee", "#ee8866")
 """Paul Tol's colour-blind-safe colours. They are distinct on light and dark backgrounds."""
-_SIDES = map_attributes_to_columns("left", "right", "top", "bottom")
+_SIDES = map_glyph_attributes_to_columns("left", "right", "top", "bottom")
 _TIP = (
     '<div style="max-width:26rem;font:13px/1.45 system-ui,sans-serif"><b>@what</b><br>@when<br>'
     '<span style="opacity:.8">@who @hint</span></div>'
@@ -65,11 +65,11 @@ def build_bokeh_document(
     each member, `answers` the datacenters that served queries, and `offsets` the nodes' clock offsets.
     """
     whole = max(seconds, 1e-6)
-    span = Model(
+    span = BokehModel(
         "Range1d", name="span", start=0, end=whole, bounds=(-0.02 * whole, 1.02 * whole), min_interval=2e-6
     )
     fault_sources = [
-        Source(
+        BokehDataSource(
             {
                 "left": [fault.start for fault in faults if fault.mark == number],
                 "right": [fault.end for fault in faults if fault.mark == number],
@@ -115,7 +115,7 @@ class _ChartFactory:
     """A factory of charts that share one time range and shade the same faults."""
 
     def __init__(
-        self, span: Model, marks: Sequence[FaultChartStyleRecord], fault_sources: list[Source]
+        self, span: BokehModel, marks: Sequence[FaultChartStyleRecord], fault_sources: list[BokehDataSource]
     ) -> None:
         self.span = span
         self.marks = marks
@@ -137,7 +137,7 @@ class _ChartFactory:
             drawn.append(
                 plot.add_glyph("Quad", source, _SIDES, fill_color=colour, fill_alpha=0.32, line_color=colour)
             )
-            words = map_attributes_to_columns(x="left", y="middle", text="shown")
+            words = map_glyph_attributes_to_columns(x="left", y="middle", text="shown")
             plot.add_glyph(
                 "Text", source, words, tag="text", x_offset=5, text_font_size="12px", text_baseline="middle"
             )
@@ -154,12 +154,12 @@ class _ChartFactory:
             "latency", 300, _make_latency_range(took[took > 0]), label="latency", log=True
         )
         density = _make_empty_data_source("latency-density", "image", "x", "y", "dw", "dh")
-        plot.add_glyph("ImageRGBA", density, map_attributes_to_columns("image", "x", "y", "dw", "dh"))
+        plot.add_glyph("ImageRGBA", density, map_glyph_attributes_to_columns("image", "x", "y", "dw", "dh"))
         points = [
             plot.add_glyph(
                 "Scatter",
                 _make_empty_data_source(f"latency-{outcome}", "x", "y", "marker"),
-                map_attributes_to_columns("x", "y", "marker"),
+                map_glyph_attributes_to_columns("x", "y", "marker"),
                 tag=outcome,
                 size=size,
                 fill_alpha=0.55 if outcome == "ok" else 0.9,
@@ -178,12 +178,17 @@ class _ChartFactory:
         plot = self._new_figure("quantiles", 190, y_range, label="latency", log=True)
         middle = (rates.edges[1:] + rates.edges[:-1]) / 2
         for (name, values), dash in zip(rates.quantiles.items(), ([], [], [6, 3], [2, 2]), strict=True):
-            source = Source({"x": middle, "y": np.maximum(values, y_range.attributes["start"] / 10)})
+            source = BokehDataSource({"x": middle, "y": np.maximum(values, y_range.attributes["start"] / 10)})
             plot.add_glyph(
-                "Line", source, map_attributes_to_columns("x", "y"), tag=name, line_width=2, line_dash=dash
+                "Line",
+                source,
+                map_glyph_attributes_to_columns("x", "y"),
+                tag=name,
+                line_width=2,
+                line_dash=dash,
             )
             # A bin between two empty bins has no line segment, so also draw points.
-            plot.add_glyph("Scatter", source, map_attributes_to_columns("x", "y"), tag=name, size=3)
+            plot.add_glyph("Scatter", source, map_glyph_attributes_to_columns("x", "y"), tag=name, size=3)
         return plot
 
     def draw_throughput(self, rates: series.RateAndLatencySeries) -> Figure:
@@ -191,9 +196,11 @@ class _ChartFactory:
         plot = self._new_figure("rate", 190, _make_axis_range(0, high * 1.08), label="operations per second")
         edges = np.repeat(rates.edges, 2)[1:-1]
         for outcome in ("ok", "fail", "info"):
-            source = Source({"x": edges, "y": np.repeat(getattr(rates, outcome), 2)})
+            source = BokehDataSource({"x": edges, "y": np.repeat(getattr(rates, outcome), 2)})
             width = 2 if outcome == "ok" else 1.5
-            plot.add_glyph("Line", source, map_attributes_to_columns("x", "y"), tag=outcome, line_width=width)
+            plot.add_glyph(
+                "Line", source, map_glyph_attributes_to_columns("x", "y"), tag=outcome, line_width=width
+            )
         return plot
 
     def draw_timeline(self, operations: series.OperationColumns) -> Figure:
@@ -214,7 +221,7 @@ class _ChartFactory:
         flags = plot.add_glyph(
             "Scatter",
             _make_empty_data_source("timeline-flag", "x", "y"),
-            map_attributes_to_columns("x", "y"),
+            map_glyph_attributes_to_columns("x", "y"),
             tag="offence",
             marker="inverted_triangle",
             size=11,
@@ -222,7 +229,7 @@ class _ChartFactory:
         plot.add_glyph(
             "Text",
             _make_empty_data_source("timeline-words", "left", "middle", "text", "ink"),
-            map_attributes_to_columns("text", x="left", y="middle", text_color="ink"),
+            map_glyph_attributes_to_columns("text", x="left", y="middle", text_color="ink"),
             x_offset=4,
             text_baseline="middle",
             text_font_size="11px",
@@ -253,7 +260,7 @@ class _ChartFactory:
         drawn = []
         for node, colour in assign_clock_colours(offsets).items():
             times, values = offsets[node]
-            source = Source(
+            source = BokehDataSource(
                 {
                     "x": np.array(times),
                     "y": np.array([_clock_offset_to_y_coordinate(one) for one in values]),
@@ -262,13 +269,13 @@ class _ChartFactory:
                 }
             )
             plot.add_glyph(
-                "Line", source, map_attributes_to_columns("x", "y"), line_color=colour, line_width=1.5
+                "Line", source, map_glyph_attributes_to_columns("x", "y"), line_color=colour, line_width=1.5
             )
             drawn.append(
                 plot.add_glyph(
                     "Scatter",
                     source,
-                    map_attributes_to_columns("x", "y"),
+                    map_glyph_attributes_to_columns("x", "y"),
                     size=5,
                     fill_color=colour,
                     line_color=colour,
@@ -287,13 +294,13 @@ class _ChartFactory:
         order = {node: place for place, node in enumerate(nodes)}
         ordered = sorted(pairs, key=lambda pair: [(order.get(name, len(order)), name) for name in pair])
         factors: list[Any] = [target for target, _ in ordered] if single else ordered
-        rows = Model("FactorRange", factors=factors[::-1], range_padding=0.02, group_padding=0.7)
+        rows = BokehModel("FactorRange", factors=factors[::-1], range_padding=0.02, group_padding=0.7)
         height = max(120, len(factors) * (14 if single else 17) + (0 if single else 8 * len(nodes))) + 44
         plot = self._new_figure("membership", height, rows)
         drawn = []
         for status in series.STATUSES:
             chosen = [band for band in bands if _normalize_member_status(band.status) == status]
-            source = Source(
+            source = BokehDataSource(
                 {
                     "y": [band.target if single else (band.target, band.observer) for band in chosen],
                     "left": [band.start for band in chosen],
@@ -305,7 +312,7 @@ class _ChartFactory:
             bars = plot.add_glyph(
                 "HBar",
                 source,
-                map_attributes_to_columns("y", "left", "right"),
+                map_glyph_attributes_to_columns("y", "left", "right"),
                 tag=status,
                 height=0.82,
                 line_width=0,
@@ -334,12 +341,12 @@ class _ChartFactory:
         """Draw one line per node that shows which datacenter served its clients."""
         asked = {band.observer for band in bands}
         lanes = [node for node in nodes if node in asked]
-        rows = Model("FactorRange", factors=lanes[::-1], range_padding=0.02)
+        rows = BokehModel("FactorRange", factors=lanes[::-1], range_padding=0.02)
         plot = self._new_figure("answers", max(120, 19 * len(lanes)) + 44, rows)
         drawn = []
         for datacenter, colour in assign_datacenter_colours(bands).items():
             chosen = [band for band in bands if band.status == datacenter]
-            source = Source(
+            source = BokehDataSource(
                 {
                     "y": [band.observer for band in chosen],
                     "left": [band.start for band in chosen],
@@ -348,7 +355,7 @@ class _ChartFactory:
                     "when": [_format_interval(band.start, band.end) for band in chosen],
                 }
             )
-            sides = map_attributes_to_columns("y", "left", "right")
+            sides = map_glyph_attributes_to_columns("y", "left", "right")
             drawn.append(
                 plot.add_glyph("HBar", source, sides, height=0.8, fill_color=colour, line_color=colour)
             )
@@ -357,7 +364,7 @@ class _ChartFactory:
         return plot
 
     def _new_figure(
-        self, name: str, height: int, y_range: Model, *, label: str = "", log: bool = False
+        self, name: str, height: int, y_range: BokehModel, *, label: str = "", log: bool = False
     ) -> Figure:
         """Return an empty figure with the faults shaded in its background."""
         plot = Figure(name, height, self.span, y_range, label=label, log=log)
@@ -369,7 +376,7 @@ class _ChartFactory:
                 plot.add_glyph(
                     "VStrip",
                     source,
-                    map_attributes_to_columns(x0="left", x1="right"),
+                    map_glyph_attributes_to_columns(x0="left", x1="right"),
                     level="underlay",
                     fill_color=mark.colour,
                     fill_alpha=0.13,
@@ -402,19 +409,19 @@ def _clock_offset_to_y_coordinate(offset: float) -> float:
     return math.copysign(math.log10(1 + abs(offset) / 0.003), offset)
 
 
-def _make_axis_range(start: float, end: float) -> Model:
-    return Model("Range1d", start=start, end=end)
+def _make_axis_range(start: float, end: float) -> BokehModel:
+    return BokehModel("Range1d", start=start, end=end)
 
 
-def _make_latency_range(values: NDArray[np.float64]) -> Model:
+def _make_latency_range(values: NDArray[np.float64]) -> BokehModel:
     """Return an axis range that covers all the latencies."""
     low, high = (float(values.min()), float(values.max())) if len(values) else (1e-3, 1.0)
     return _make_axis_range(low / 1.5, high * 1.5)
 
 
-def _make_empty_data_source(name: str, *names: str) -> Source:
+def _make_empty_data_source(name: str, *names: str) -> BokehDataSource:
     """Return a data source with empty columns, which the browser fills."""
-    return Source({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
+    return BokehDataSource({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
 
 
 def _normalize_member_status(status: str) -> str:

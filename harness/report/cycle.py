@@ -92,7 +92,7 @@ class CycleDiagram:
     words: list[CycleStepDescription]
 
 
-def lay_out(history: History | None, evidence: Evidence) -> CycleDiagram | None:
+def lay_out_diagram(history: History | None, evidence: Evidence) -> CycleDiagram | None:
     """Compute a diagram of the cycle of transactions in the evidence. Return None if there is no cycle."""
     try:
         steps = msgspec.convert(evidence.details.get("cycle"), list[_RecordedCycleStep])
@@ -165,7 +165,7 @@ def _compute_box_centres(count: int, width: float, height: float) -> list[tuple[
         across, down = across * 1.08, down * 1.08
 
 
-def _compute_fraction_inside_box(dx: float, dy: float, width: float, height: float) -> float:
+def _compute_vector_fraction_in_box(dx: float, dy: float, width: float, height: float) -> float:
     """Return the fraction of the vector (dx, dy), starting at a box's centre, that lies inside the box."""
     return min(width / 2 / abs(dx) if dx else 1.0, height / 2 / abs(dy) if dy else 1.0, 1.0)
 
@@ -175,7 +175,7 @@ def _compute_gap_between_boxes(
 ) -> float:
     """Return the length of the line between two boxes' centres, without the parts inside the boxes."""
     dx, dy = other[0] - one[0], other[1] - one[1]
-    return hypot(dx, dy) * (1 - 2 * _compute_fraction_inside_box(dx, dy, width, height))
+    return hypot(dx, dy) * (1 - 2 * _compute_vector_fraction_in_box(dx, dy, width, height))
 
 
 def _lay_out_arrow(
@@ -192,7 +192,7 @@ def _lay_out_arrow(
     The arrow curves to its left by `bend` pixels, so that arrows in opposite directions do not overlap.
     """
     dx, dy = other[0] - one[0], other[1] - one[1]
-    within = _compute_fraction_inside_box(dx, dy, width, height)
+    within = _compute_vector_fraction_in_box(dx, dy, width, height)
     length = hypot(dx, dy)
     start = one[0] + dx * within, one[1] + dy * within
     end = other[0] - dx * (within + 4 / length), other[1] - dy * (within + 4 / length)

@@ -34,7 +34,7 @@ class NoEmbeddedRun(Exception):
     """An error for a page that has no usable embedded run. The message says why."""
 
 
-def pack(directory: Path) -> str:
+def pack_run_files(directory: Path) -> str:
     """Archive the files of the run in `directory`, and return the archive as base64 text to embed in a
     report.
 
@@ -61,7 +61,7 @@ def _add_file(archive: tarfile.TarFile, name: str, data: bytes) -> None:
     archive.addfile(entry, io.BytesIO(data))
 
 
-def unpack(page: Path, directory: Path) -> None:
+def unpack_run_files(page: Path, directory: Path) -> None:
     """Extract the run's files that are embedded in the HTML report `page` into `directory`.
 
     Raises NoEmbeddedRun, NewerFormat, LimitExceeded or OSError.

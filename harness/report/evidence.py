@@ -89,7 +89,7 @@ class TimelineDiagram:
     """`start` and `end` are the operations' span on the timeline, in seconds since the run began."""
 
 
-def lay_out(
+def lay_out_diagram(
     history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()
 ) -> TimelineDiagram | None:
     """Compute a timeline diagram of the operations in the evidence. Return None if it has no client

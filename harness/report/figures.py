@@ -18,7 +18,7 @@ _BORDER_LEFT = 84
 _FONT = "system-ui, sans-serif"
 
 
-class Model:
+class BokehModel:
     """A Bokeh model. Attributes that are not given take BokehJS's defaults."""
 
     def __init__(self, kind: str, /, **attributes: Any) -> None:
@@ -26,7 +26,7 @@ class Model:
         self.attributes = attributes
 
 
-class Source(Model):
+class BokehDataSource(BokehModel):
     """A Bokeh `ColumnDataSource`: the table that glyphs are drawn from."""
 
     def __init__(self, columns: Mapping[str, Any], name: str | None = None) -> None:
@@ -37,33 +37,40 @@ class Source(Model):
         return max(map(len, self.columns.values()))
 
 
-def map_attributes_to_columns(*same: str, **others: str) -> Mapping[str, str]:
+def map_glyph_attributes_to_columns(*same: str, **others: str) -> Mapping[str, str]:
     """Build the `fields` argument of `Figure.add_glyph`, which maps a glyph's attributes to column names.
 
-    For example, `map_attributes_to_columns("x", y="middle")` gives `{"x": "x", "y": "middle"}`.
+    For example, `map_glyph_attributes_to_columns("x", y="middle")` gives `{"x": "x", "y": "middle"}`.
     """
     return {name: name for name in same} | others
 
 
-class Figure(Model):
+class Figure(BokehModel):
     """A chart whose horizontal axis is the time of the run."""
 
     def __init__(
-        self, name: str, height: int, times: Model, y_range: Model, *, label: str = "", log: bool = False
+        self,
+        name: str,
+        height: int,
+        times: BokehModel,
+        y_range: BokehModel,
+        *,
+        label: str = "",
+        log: bool = False,
     ) -> None:
         categories = y_range.kind == "FactorRange"
         kind = "Log" if log else "Categorical" if categories else "Linear"
         below = _make_axis("Linear", "time since the run began (s)")
-        below.attributes["formatter"] = Model("BasicTickFormatter", use_scientific=False)
+        below.attributes["formatter"] = BokehModel("BasicTickFormatter", use_scientific=False)
         self.axis = _make_axis(kind, label)
         """The vertical axis."""
         self.axis.attributes |= {"axis_line_color": None, "major_tick_line_color": None}
-        self.grid = Model("Grid", dimension=1, axis=self.axis)
+        self.grid = BokehModel("Grid", dimension=1, axis=self.axis)
         """The grid lines of the vertical axis."""
-        self._renderers: list[Model] = []
+        self._renderers: list[BokehModel] = []
         self._tools = [
-            Model("BoxZoomTool", dimensions="width"),
-            Model("WheelZoomTool", dimensions="width", modifiers={"ctrl": True}),
+            BokehModel("BoxZoomTool", dimensions="width"),
+            BokehModel("WheelZoomTool", dimensions="width", modifiers={"ctrl": True}),
         ]
         super().__init__(
             "Figure",
@@ -72,10 +79,10 @@ class Figure(Model):
             sizing_mode="stretch_width",
             x_range=times,
             y_range=y_range,
-            x_scale=Model("LinearScale"),
-            y_scale=Model(f"{kind}Scale"),
+            x_scale=BokehModel("LinearScale"),
+            y_scale=BokehModel(f"{kind}Scale"),
             renderers=self._renderers,
-            toolbar=Model("Toolbar", tools=self._tools),
+            toolbar=BokehModel("Toolbar", tools=self._tools),
             toolbar_location=None,
             left=[self.axis],
             below=[below],
@@ -92,13 +99,13 @@ class Figure(Model):
     def add_glyph(
         self,
         glyph: str,
-        source: Source,
+        source: BokehDataSource,
         fields: Mapping[str, str],
         *,
         tag: str | None = None,
         level: str = "glyph",
         **values: Any,
-    ) -> Model:
+    ) -> BokehModel:
         """Draw a Bokeh glyph, such as a "Line" or "Quad", for the rows of `source`, and return its renderer.
 
         `fields` maps the glyph's attributes to columns. Other keyword arguments set attributes that all rows
@@ -111,13 +118,13 @@ class Figure(Model):
             for name, value in values.items()
         }
         tags = [] if tag is None else [tag]
-        drawn = Model(glyph, tags=tags, **{name: RawJson(spec) for name, spec in (given | same).items()})
-        self._renderers.append(Model("GlyphRenderer", data_source=source, glyph=drawn, level=level))
+        drawn = BokehModel(glyph, tags=tags, **{name: RawJson(spec) for name, spec in (given | same).items()})
+        self._renderers.append(BokehModel("GlyphRenderer", data_source=source, glyph=drawn, level=level))
         return self._renderers[-1]
 
-    def add_tooltips(self, renderers: Sequence[Model], tooltips: str) -> None:
+    def add_tooltips(self, renderers: Sequence[BokehModel], tooltips: str) -> None:
         """Show `tooltips` when the pointer is over one of the renderers' glyphs."""
-        tool = Model("HoverTool", renderers=renderers, tooltips=tooltips, point_policy="follow_mouse")
+        tool = BokehModel("HoverTool", renderers=renderers, tooltips=tooltips, point_policy="follow_mouse")
         self._tools.append(tool)
 
     def set_ticks(self, ticks: Iterable[float], words: Mapping[Any, str]) -> None:
@@ -125,12 +132,12 @@ class Figure(Model):
         self.axis.attributes |= {"ticker": make_fixed_ticker(ticks), "major_label_overrides": words}
 
 
-def make_fixed_ticker(ticks: Iterable[float]) -> Model:
-    return Model("FixedTicker", ticks=list(ticks), minor_ticks=[])
+def make_fixed_ticker(ticks: Iterable[float]) -> BokehModel:
+    return BokehModel("FixedTicker", ticks=list(ticks), minor_ticks=[])
 
 
-def _make_axis(kind: str, label: str) -> Model:
-    return Model(
+def _make_axis(kind: str, label: str) -> BokehModel:
+    return BokehModel(
         f"{kind}Axis",
         axis_label=label or None,
         axis_label_text_font=_FONT,
@@ -152,7 +159,7 @@ class RawJson:
         self.value = value
 
 
-def serialize_document(roots: Sequence[Model]) -> dict[str, Any]:
+def serialize_document(roots: Sequence[BokehModel]) -> dict[str, Any]:
     """Serialize the roots and all models that they refer to as JSON values. A shared model is written
     once."""
     written: dict[int, str] = {}
@@ -161,7 +168,7 @@ def serialize_document(roots: Sequence[Model]) -> dict[str, Any]:
         match value:
             case RawJson():
                 return value.value
-            case Model():
+            case BokehModel():
                 if id(value) in written:
                     return {"id": written[id(value)]}
                 name = written[id(value)] = f"p{len(written) + 1}"
@@ -177,7 +184,7 @@ def serialize_document(roots: Sequence[Model]) -> dict[str, Any]:
 
     version = importlib.metadata.version("bokeh")
     has_config = tuple(map(int, version.split(".")[:2])) >= (3, 8)  # older versions lack the model
-    config = {"config": encode(Model("DocumentConfig"))} if has_config else {}
+    config = {"config": encode(BokehModel("DocumentConfig"))} if has_config else {}
     return {"version": version, "title": "splitbrain", **config, "roots": encode(list(roots))}
 
 

@@ -134,7 +134,7 @@ def format_value(value: Any, limit: int = 48) -> str:
         shown = ", ".join(format_value(item, limit // 4) for item in value[:4])
         return f"[{shown}, … {len(value):,} in all]"
     if isinstance(value, dict) and value and all(isinstance(item, str) for item in value.values()):
-        return _format_grouped_by_value(value, limit)
+        return _format_keys_grouped_by_value(value, limit)
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     return text if len(text) <= limit else f"{text[: limit - 12]}… ({len(text):,} characters)"
 
@@ -168,7 +168,7 @@ def _format_detail(value: Any) -> str:
     )
 
 
-def _format_grouped_by_value(value: dict[str, str], limit: int) -> str:
+def _format_keys_grouped_by_value(value: dict[str, str], limit: int) -> str:
     """Format a mapping with its keys grouped by value: "alive: n1 n2 n3, failed: n4"."""
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for name, status in value.items():

@@ -70,7 +70,7 @@ class _RecordedLinearization(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class LinearizationPoint:
     """One linearization point in the diagram. It is drawn as a numbered dot, with the resulting state above
     it."""
 
@@ -92,7 +92,7 @@ class Bar:
     """One of "ok", "info" (drawn open-ended) and "stuck"."""
     note: str
     """The full description of the operation."""
-    step: Step | None
+    step: LinearizationPoint | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +102,7 @@ class LinearizationDiagram:
     bars: list[Bar]
     rows: list[Row]
     breaks: list[AxisBreak]
-    before: Step | None
+    before: LinearizationPoint | None
     """The state before the first step that is drawn."""
     path: str
     """The line through the dots, as the points of an SVG polyline."""
@@ -114,7 +114,7 @@ class LinearizationDiagram:
     shades: list[FaultBand]
 
 
-def lay_out(
+def lay_out_diagram(
     history: History | None, evidence: Evidence, faults: Sequence[LabelledFault] = ()
 ) -> LinearizationDiagram | None:
     """Compute a diagram of how far the checker could linearize the operations in the evidence.
@@ -159,13 +159,15 @@ class _LinearizationLayout:
         steps = [at for at in self.order if at in dots]
         ends = [*(dots[at] for at in steps[1:]), width]
         step = {
-            at: Step(self.number[at], dots[at], end - dots[at], self._format_state_label(self.number[at]))
+            at: LinearizationPoint(
+                self.number[at], dots[at], end - dots[at], self._format_state_label(self.number[at])
+            )
             for at, end in zip(steps, ends, strict=False)  # one end is left over if there is no step
         }
         first = step[steps[0]] if steps else None
         before = None
         if self.states:
-            before = Step(
+            before = LinearizationPoint(
                 0,
                 0.0,
                 first.x if first else width,

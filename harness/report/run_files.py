@@ -119,7 +119,7 @@ def load(directory: Path) -> Run:
     )
 
 
-def read_source_files(run: Run) -> Sequence[tuple[str, str]]:
+def read_source_and_config_files(run: Run) -> Sequence[tuple[str, str]]:
     """Return (name, text) for the files that show how the system was tested.
 
     These are the sources of the adapter and workload, and the first node's configuration if it is in the

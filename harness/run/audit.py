@@ -56,7 +56,7 @@ class FaultVerifier:
         """The lasting kinds of fault under which any link may lose a probe."""
         self._checks = 0
 
-    async def find_working_links(self) -> None:
+    async def record_working_links(self) -> None:
         """Send test packets over the links between nodes, and remember which links deliver them.
 
         Only those links can be verified later. Call it before the first network fault.
@@ -142,7 +142,7 @@ class FaultVerifier:
     async def _verify_traffic_shaping(self, value: Mapping[str, Any]) -> None:
         shape = values.parse_link_shape(value)
         links = self._links & (parse_links(value, "links") or frozenset())
-        if not links or shape.protocol == "tcp" or values.parse_repeat_intervals(value).flap_seconds:
+        if not links or shape.protocol == "tcp" or values.parse_flap_and_reset_intervals(value).flap_seconds:
             return
         assert self._probed is not None
         loop = asyncio.get_running_loop()

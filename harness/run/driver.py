@@ -16,7 +16,7 @@ class StoppedAtViolation(Exception):
     """An exception that stops the run at a violation, and leaves the cluster untouched for inspection."""
 
 
-class Driver:
+class PhaseDriver:
     """The state that all phases of a run share: the interpreter, the history recorder and the list of
     problems."""
 

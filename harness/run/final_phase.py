@@ -7,7 +7,7 @@ from collections.abc import Set
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Source
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.systems import MayRejectReadinessProbes
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
@@ -16,7 +16,7 @@ FINAL_TIMEOUT = 30.0
 """Seconds that the final operations may take together."""
 
 
-async def run_final_phase(test: Test, cluster: Cluster, driver: Driver) -> None:
+async def run_final_phase(test: Test, cluster: Cluster, driver: PhaseDriver) -> None:
     """Perform the workload's final operations, such as final reads, on every running node."""
     driver.begin_phase("final")
     running = {node for node in test.nodes if cluster.running(node)}
@@ -26,7 +26,7 @@ async def run_final_phase(test: Test, cluster: Cluster, driver: Driver) -> None:
         await _run_final_operations(test, driver, build_final_operations_for_clientless_nodes(test, running))
 
 
-async def _run_final_operations(test: Test, driver: Driver, source: Source) -> None:
+async def _run_final_operations(test: Test, driver: PhaseDriver, source: Source) -> None:
     unserved = driver.problems.has_kind("recovery")
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT

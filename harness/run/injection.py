@@ -48,13 +48,13 @@ class FaultInjector:
         self._began = 0.0
         self._repeating: asyncio.Task[None] | None = None
 
-    async def find_verifiable_links(self) -> None:
+    async def prepare_link_verification(self) -> None:
         """Find out which links deliver test packets, so that network faults can be verified later.
 
         Call it before the first operation. It does nothing if the run has no network faults.
         """
         if any(KINDS[name].affects_only_links for name in self._package.kinds & KINDS.keys()):
-            await self._audit.find_working_links()
+            await self._audit.record_working_links()
 
     async def inject(self, operation: Operation, timeout: float) -> Any:
         """Perform a nemesis operation, verify its effect, and return the value for its completion event.
@@ -67,7 +67,7 @@ class FaultInjector:
             async with asyncio.timeout(timeout) as limit:
                 value = await self._package.nemesis.invoke(self._environment, operation)
                 if is_fault(operation.f) and isinstance(value, dict):
-                    value = {**value, **await self._verify_fault_and_build_event_fields(operation.f, value)}
+                    value = {**value, **await self._verify_injected_fault(operation.f, value)}
         except TimeoutError as error:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
                 raise InjectionError(str(error) or "one of its steps timed out") from error
@@ -80,7 +80,7 @@ class FaultInjector:
                 return {**value, "leaders": changes}
         return value
 
-    async def _verify_fault_and_build_event_fields(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
+    async def _verify_injected_fault(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
         """Verify that the nemesis operation `f` took effect, and return extra fields for its history event.
 
         "restarted" lists the nodes that the operation restarted, "lookups" has its queries for the current

@@ -48,7 +48,7 @@ from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exits import CrashTracker
-from splitbrain.harness.run.phases import Phases
+from splitbrain.harness.run.phases import PhaseRunner
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
@@ -64,7 +64,7 @@ from splitbrain.harness.worlds import (
     Exit,
     InjectionError,
     OnDemandFeatureWorld,
-    PackageInstaller,
+    PackageInstallingWorld,
     SetupError,
     World,
     WorldError,
@@ -167,7 +167,7 @@ class _RunState:
         self.errors: dict[str, str] = {}
         """The last error of each function's operations."""
         self.starting: asyncio.Task[None] | None = None
-        self.phases: Phases | None = None
+        self.phases: PhaseRunner | None = None
 
     async def run(self) -> Result:
         recorder = Recorder(
@@ -187,14 +187,14 @@ class _RunState:
         try:
             if isinstance(self.world, OnDemandFeatureWorld):
                 self.world.needed = self.test.nemesis.capabilities
-            if isinstance(self.world, PackageInstaller):
+            if isinstance(self.world, PackageInstallingWorld):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:
                 await self._start_system(cluster)
-                self.phases = Phases(
+                self.phases = PhaseRunner(
                     self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding
                 )
                 await self.phases.run()

@@ -10,12 +10,12 @@ from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import final_phase, replicas
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
-from splitbrain.harness.run.recovery import Recovery
+from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.test import Environment, Script, Test
@@ -30,7 +30,7 @@ REDRAWS = 3
 """How often spare faults are drawn for a kind that has not taken effect."""
 
 
-class Phases:
+class PhaseRunner:
     """The sequence of a run's phases after start-up: the main phase with faults, healing, recovery and final
     operations."""
 
@@ -64,7 +64,7 @@ class Phases:
             on_bug=problems.add_harness_bug,
             on_injection_failure=self._stop_on_failed_injection,
         )
-        self.driver = Driver(interpreter, recorder, problems, on_phase)
+        self.driver = PhaseDriver(interpreter, recorder, problems, on_phase)
         environment = Environment(
             cluster,
             test.system,
@@ -77,7 +77,7 @@ class Phases:
     async def run(self) -> None:
         """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory."""
         script, recorder = self.test.script, self.driver.recorder
-        await self.injector.find_verifiable_links()
+        await self.injector.prepare_link_verification()
         recorder.reset_clock()
         self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:
@@ -195,7 +195,9 @@ class Phases:
         return left
 
     async def _run_recovery_phase(self, clients: Generator) -> Generator | None:
-        return await Recovery(self.test, self.cluster, self.driver, self.left_out, self.crowding).run(clients)
+        return await RecoveryPhase(self.test, self.cluster, self.driver, self.left_out, self.crowding).run(
+            clients
+        )
 
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:

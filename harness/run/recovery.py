@@ -10,7 +10,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
-from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.systems import MayRejectReadinessProbes, has_settled
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
@@ -24,7 +24,7 @@ QUIET = 0.5
 _POLL_SECONDS = 0.1
 
 
-class Recovery:
+class RecoveryPhase:
     """The phase of a run that waits for the cluster to serve clients again after faults.
 
     It does not wait for the nodes in `left_out`, which are kept down on purpose.
@@ -34,7 +34,7 @@ class Recovery:
         self,
         test: Test,
         cluster: Cluster,
-        driver: Driver,
+        driver: PhaseDriver,
         left_out: Set[str],
         crowding: CpuLoadMonitor | None = None,
     ) -> None:
@@ -99,7 +99,7 @@ class Recovery:
         bound = test.system.recovery_bound(test.options) + test.operation_timeout
         deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
 
-        def has_recovered_after_probe(event: Op) -> bool:
+        def has_cluster_recovered_after_probe(event: Op) -> bool:
             system = test.system
             if (
                 event.node
@@ -116,7 +116,9 @@ class Recovery:
             paced = gen.stagger(
                 1 / test.rate, gen.on_threads(self._make_filter_for_threads_on_nodes(silent), one)
             )
-            await self.driver.run_generator(paced, deadline=deadline, stop_when=has_recovered_after_probe)
+            await self.driver.run_generator(
+                paced, deadline=deadline, stop_when=has_cluster_recovered_after_probe
+            )
 
         quiet = (
             test.script is None

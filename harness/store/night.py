@@ -210,7 +210,7 @@ class NightRecord(msgspec.Struct, kw_only=True):
         """Return the directories of all runs, relative to the store."""
         return frozenset(run.folder for entry in self.entries for run in entry.runs if run.folder)
 
-    def list_symptoms(self, before: str | None = None) -> set[str]:
+    def list_failure_names(self, before: str | None = None) -> set[str]:
         """Return the names of the failures that this hunt's trials have shown.
 
         If `before` is the directory of a trial's run, include only the trials that were checked before it.
@@ -340,7 +340,7 @@ class RecordWriter:
         self._file.close()
 
 
-def create(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> RecordWriter:
+def create_night(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> RecordWriter:
     """Create a new night in the store at `root`, and return the writer of its record. Raises StoreError.
 
     `hunts` has the records of the hunts that the night's plan includes. Each gets a subdirectory.

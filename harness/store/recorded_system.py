@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.history import Versioned
-from splitbrain.harness.store import DeclaredPropertiesRecord
+from splitbrain.harness.store import AdapterAndWorldPropertiesRecord
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -16,7 +16,7 @@ class RecordedSystem(System):
     It returns the promise and the time bounds that the run's test.json records.
     """
 
-    def __init__(self, name: str, workload: str, said: DeclaredPropertiesRecord) -> None:
+    def __init__(self, name: str, workload: str, said: AdapterAndWorldPropertiesRecord) -> None:
         self.name = name
         self._workload = workload
         self._said = said

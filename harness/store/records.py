@@ -49,7 +49,7 @@ class FaultChartStyleRecord(msgspec.Struct, kw_only=True):
     colour: str
 
 
-class DeclaredPropertiesRecord(msgspec.Struct, kw_only=True):
+class AdapterAndWorldPropertiesRecord(msgspec.Struct, kw_only=True):
     """The properties of the adapter and the world that affect a run's verdict, as stored in test.json.
 
     They allow a stored run to be checked without importing its adapter (see `harness.store.recorded_system`).
@@ -110,7 +110,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     versions: dict[str, str] = msgspec.field(default_factory=dict)
     """The versions of splitbrain, Python, the kernel and, if it reports one, the system; and the checked-out
     commit."""
-    said: DeclaredPropertiesRecord | None = None
+    said: AdapterAndWorldPropertiesRecord | None = None
     judging: VerdictSettingsRecord | None = None
 
 

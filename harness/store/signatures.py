@@ -61,7 +61,7 @@ def list_failure_signatures(results: Results) -> list[str]:
     """
     if results.outcome in KEPT:
         return []
-    failed = [*_list_safety_symptoms(results), *_list_crash_and_recovery_symptoms(results)]
+    failed = [*_list_safety_failures(results), *_list_crash_and_recovery_failures(results)]
     return list(dict.fromkeys(failed or _list_inconclusive_reasons(results))) or [
         results.outcome.capitalize()
     ]
@@ -90,8 +90,8 @@ def strip_run_specific_details(text: str) -> str:
     return line if len(line) <= _NAME_MAX else f"{line[: _NAME_MAX - 1]}…"
 
 
-def _list_safety_symptoms(results: Results) -> list[str]:
-    names = [_get_violation_symptom(problem) for problem in results.problems if problem.kind == "violation"]
+def _list_safety_failures(results: Results) -> list[str]:
+    names = [_get_violation_name(problem) for problem in results.problems if problem.kind == "violation"]
     for verdict in results.verdicts:
         if verdict.valid == "invalid" and verdict.outcome == "safety":
             names += list_verdict_anomaly_names(verdict)
@@ -99,7 +99,7 @@ def _list_safety_symptoms(results: Results) -> list[str]:
     return sorted(names, key=lambda name: _ORDER.get(name, unlisted))
 
 
-def _get_violation_symptom(problem: ProblemRecord) -> str:
+def _get_violation_name(problem: ProblemRecord) -> str:
     """Return a short name, such as "Leader completeness", for a violation that was detected during the run.
 
     The name is taken from the start of the problem's message. An online checker writes messages like "event
@@ -110,7 +110,7 @@ def _get_violation_symptom(problem: ProblemRecord) -> str:
     return _BY_KIND.get(match[1].lower(), _capitalize(match[1]))
 
 
-def _list_crash_and_recovery_symptoms(results: Results) -> Iterator[str]:
+def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
     """Yield a short failure name for each crash in the run, and one if the system did not recover.
 
     A failure to recover is ignored if the machine was overloaded.

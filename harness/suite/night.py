@@ -53,7 +53,7 @@ class Night:
             selected = [getattr(item, "callspec", None) for item in session.items]
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
-            self._record_writer = record.create(self.root, self._record)
+            self._record_writer = record.create_night(self.root, self._record)
             self._finished = Scheduler(self._record_writer, self.root, FixedLocalPool()).run_entries()
         assert self._finished is not None
         while entry.key not in self._done:

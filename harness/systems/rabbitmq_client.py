@@ -60,7 +60,7 @@ class RabbitClient:
             self._connection.close()
 
 
-class _PublishingClient(RabbitClient):
+class _RabbitClientWithPublishing(RabbitClient):
     """A `RabbitClient` that also implements the `Publishing` protocol.
 
     The inherited methods block, but the `Publishing` methods are coroutines that run on the event loop.
@@ -72,15 +72,15 @@ class _PublishingClient(RabbitClient):
         self._loop: asyncio.AbstractEventLoop | None = None
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        self._save_event_loop()
+        self._remember_running_loop()
         return await self._stream_client.publish(messages, wait)
 
     async def has_stream(self) -> bool:
-        self._save_event_loop()
+        self._remember_running_loop()
         return await self._stream_client.has_stream()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        self._save_event_loop()
+        self._remember_running_loop()
         return await self._stream_client.read_stream(restart=restart)
 
     def close(self) -> None:
@@ -88,7 +88,7 @@ class _PublishingClient(RabbitClient):
             self._loop.call_soon_threadsafe(self._stream_client.close)
         super().close()
 
-    def _save_event_loop(self) -> None:
+    def _remember_running_loop(self) -> None:
         self._loop = asyncio.get_running_loop()
 
 
@@ -97,7 +97,7 @@ def connect(address: str, is_stream: bool) -> RabbitClient:
 
     This function is not async, so the harness runs it on the client's own thread, where it may block.
     """
-    return _PublishingClient(address, is_stream)
+    return _RabbitClientWithPublishing(address, is_stream)
 
 
 @contextmanager

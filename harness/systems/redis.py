@@ -69,7 +69,7 @@ class Redis(System):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if get_required_replica_acks(options) else SENTINELS
         if len(options.nodes) == 1:
-            unless = _list_exemptions(options)
+            unless = _list_faults_that_lose_writes(options)
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
             if collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
                 alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
@@ -187,7 +187,7 @@ class Redis(System):
         await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
 
 
-def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
+def _list_faults_that_lose_writes(options: Options) -> tuple[Exemption, ...]:
     """Return the kinds of fault that can make a Redis server lose writes, given its persistence settings."""
     syncs = collect_setting_values(options, "appendfsync", "everysec")
     # With everysec the server also postpones the write itself while an fsync is in progress.

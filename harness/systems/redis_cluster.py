@@ -143,7 +143,7 @@ class RedisCluster(Redis):
         await self._continue_node_replacements(cluster, views)
         if len(views) < len(options.nodes) or self._joining:
             return False
-        self._migrations.confirm_agreed_migrations(list(views.values()))
+        self._migrations.mark_agreed_migrations_as_confirmed(list(views.values()))
         for node, view in views.items():
             if len(view.members) != len(views) or not all(member.is_healthy for member in view.members):
                 return False

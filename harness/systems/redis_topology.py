@@ -130,7 +130,7 @@ class SlotMigrator:
             raise Refused(failures[-1])
         views = await fetch_views(cluster, nodes, LOOKUP_SECONDS)
         if len(views) == len(nodes):
-            self.confirm_agreed_migrations(list(views.values()))
+            self.mark_agreed_migrations_as_confirmed(list(views.values()))
 
     async def _migrate_slot(self, cluster: Cluster, entry: str) -> None:
         """Write a few keys to an unused hash slot, and move that slot to another shard, chosen at random.
@@ -175,7 +175,7 @@ class SlotMigrator:
             others = [one for one in masters if one is not None and one not in (source, target)]
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
-    def confirm_agreed_migrations(self, views: Sequence[ClusterView]) -> None:
+    def mark_agreed_migrations_as_confirmed(self, views: Sequence[ClusterView]) -> None:
         """Mark each completed slot migration as confirmed if all nodes agree on the slot's new owner.
 
         `views` must have the view of every node.

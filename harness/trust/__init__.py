@@ -34,7 +34,7 @@ _SHOWN_MAX = 80
 _PROTOCOLS: dict[str, type] = {"system": System, "workload": Workload, "world": World}
 
 
-class _Nemesis(Protocol):
+class _CustomNemesisProtocol(Protocol):
     """The interface of a custom nemesis. It copies `nemesis.custom.Nemesis`, which the harness may not
     import.
     """
@@ -85,7 +85,7 @@ def check_nemeses_are_allowed(file: Path, names: str) -> None:
     """
     for name in map(str.strip, names.split(",")):
         if name.partition(":")[0] not in KINDS:
-            _check_class_may_load(file, "nemesis", name, _Nemesis)
+            _check_class_may_load(file, "nemesis", name, _CustomNemesisProtocol)
 
 
 def check_run_is_allowed(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:

@@ -92,11 +92,11 @@ def explain_import_refusal(found: ModuleLocation, file: Path) -> str | None:
     if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OWN_PACKAGES and is_alias):
         return None
     for source in found.files:
-        if _may_be_bundled_with_file(file, source, found):
+        if _may_come_from_same_archive(file, source, found):
             return f"would import {source}, which may have arrived with the file"
     if not found.is_fully_resolved:
         return "names a module that does not exist"
-    if not _has_splitbrain_import(found):
+    if not _imports_splitbrain_transitively(found):
         return "is not an adapter, because its module does not import splitbrain"
     return None
 
@@ -121,7 +121,7 @@ def _find_module_and_package_specs(name: str) -> Iterator[ModuleSpec]:
 # --- Rule 1 -------------------------------------------------------------------------------------------------
 
 
-def _may_be_bundled_with_file(file: Path, source: Path, found: ModuleLocation) -> bool:
+def _may_come_from_same_archive(file: Path, source: Path, found: ModuleLocation) -> bool:
     source = Path(os.path.abspath(source))
     depth = len(found.specs) if found.specs[-1].submodule_search_locations else len(found.specs) - 1
     root = Path(os.path.abspath(found.files[-1])).parents[min(depth, len(found.files[-1].parents) - 1)]
@@ -158,7 +158,7 @@ def guess_archive_extraction_directories(directory: Path) -> list[Path]:
 # --- Rule 2 -------------------------------------------------------------------------------------------------
 
 
-def _has_splitbrain_import(start: ModuleLocation) -> bool:
+def _imports_splitbrain_transitively(start: ModuleLocation) -> bool:
     waiting, seen = deque([start]), {start.name}
     for _ in range(_MODULES_MAX):
         if not waiting:

@@ -585,7 +585,7 @@ class OnDemandFeatureWorld(Protocol):
 
 
 @runtime_checkable
-class PackageInstaller(Protocol):
+class PackageInstallingWorld(Protocol):
     """A world that installs Python packages on its nodes, because they have their own file system.
 
     The harness sets `packages` before it opens a cluster.
@@ -656,7 +656,7 @@ class World(Protocol):
 # The names of earlier releases.
 Limited = BaseCluster
 Varied = HostDependentWorld
-Delivering = PackageInstaller
+Delivering = PackageInstallingWorld
 Scarcity = ResourceLimits
 PLENTY = NO_LIMITS
 RIGHT = NO_SKEW

@@ -39,7 +39,7 @@ PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
 
-class _GoStructAndFieldNames(NamedTuple):
+class _GoNamesForErrorMessages(NamedTuple):
     """The names of a rule's Go type and of its name field in Consul, needed to reproduce Consul's error
     messages."""
 
@@ -47,14 +47,14 @@ class _GoStructAndFieldNames(NamedTuple):
     name: str
 
 
-_NAMED: Mapping[NamedResource, _GoStructAndFieldNames] = {
-    "agent": _GoStructAndFieldNames("AgentRule", "Node"),
-    "key": _GoStructAndFieldNames("KeyRule", "Prefix"),
-    "node": _GoStructAndFieldNames("NodeRule", "Name"),
-    "service": _GoStructAndFieldNames("ServiceRule", "Name"),
-    "session": _GoStructAndFieldNames("SessionRule", "Node"),
-    "event": _GoStructAndFieldNames("EventRule", "Event"),
-    "query": _GoStructAndFieldNames("PreparedQueryRule", "Prefix"),
+_NAMED: Mapping[NamedResource, _GoNamesForErrorMessages] = {
+    "agent": _GoNamesForErrorMessages("AgentRule", "Node"),
+    "key": _GoNamesForErrorMessages("KeyRule", "Prefix"),
+    "node": _GoNamesForErrorMessages("NodeRule", "Name"),
+    "service": _GoNamesForErrorMessages("ServiceRule", "Name"),
+    "session": _GoNamesForErrorMessages("SessionRule", "Node"),
+    "event": _GoNamesForErrorMessages("EventRule", "Event"),
+    "query": _GoNamesForErrorMessages("PreparedQueryRule", "Prefix"),
 }
 _ENTERPRISE = ("key", "node", "service")
 
@@ -85,9 +85,9 @@ def parse(text: str) -> tuple[Rule, ...]:
     named = (rule for resource in _NAMED for rule in _parse_named_rules(resource, attributes))
     # Use Consul's order, which decides which error is reported first.
     return (
-        *_parse_plain_rules(attributes, "acl"),
+        *_parse_unnamed_rules(attributes, "acl"),
         *named,
-        *_parse_plain_rules(attributes, "keyring", "operator", "mesh", "peering"),
+        *_parse_unnamed_rules(attributes, "keyring", "operator", "mesh", "peering"),
     )
 
 
@@ -95,7 +95,7 @@ def _make_parse_error(why: str) -> PolicyError:
     return PolicyError(f"Failed to parse ACL rules: {why}")
 
 
-def _parse_plain_rules(attributes: Mapping[str, Any], *resources: PlainResource) -> Iterator[Rule]:
+def _parse_unnamed_rules(attributes: Mapping[str, Any], *resources: PlainResource) -> Iterator[Rule]:
     for resource in resources:
         level = _require_string(attributes.get(resource, ""), resource)
         if level:

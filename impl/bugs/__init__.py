@@ -42,7 +42,7 @@ def list_bugs() -> dict[str, Any]:
     }
 
 
-def describe(part: type) -> str:
+def describe_bug(part: type) -> str:
     """Return the description of the bug class `part`: the first paragraph of its docstring, without the
     prefix "Bug N."."""
     words = " ".join((part.__doc__ or "").split("\n\n")[0].split())

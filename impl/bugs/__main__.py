@@ -24,7 +24,7 @@ def run(arguments: Sequence[str]) -> int:
     """List the bugs or run an agent with one, and return the exit code."""
     if not arguments:
         for name, part in bugs.list_bugs().items():
-            sys.stdout.write(f"{name}: {bugs.describe(part)}\n")
+            sys.stdout.write(f"{name}: {bugs.describe_bug(part)}\n")
         return 0
     if arguments[0] not in bugs.list_bugs():
         sys.stderr.write(f"no bug {arguments[0]!r}: without arguments all are listed\n")

@@ -44,7 +44,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         made.set_log_level = logs.set_level
         made.set_log_level(made.config.log_level)
         with _maintain_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:
-            return _run_with_system_ports(made, directory)
+            return _run_agent_with_real_io(made, directory)
     except FatalError as failure:
         return _report_failure(failure.code, str(failure))
     except OSError as error:
@@ -53,7 +53,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         return OK
 
 
-def _run_with_system_ports(made: AgentRunner, directory: Path) -> int:
+def _run_agent_with_real_io(made: AgentRunner, directory: Path) -> int:
     # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 

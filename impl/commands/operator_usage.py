@@ -26,17 +26,19 @@ def _print_service_usage(given: Arguments) -> None:
         for name, count in ordinary.items():
             print_line(f"{name} Billable Service Instances: {count}")
         rows = [(name, str(one["Services"]), str(ordinary[name])) for name, one in datacenters]
-        _print_table("Billable Services", ("Datacenter", "Services", "Service instances"), rows, everywhere)
+        _print_usage_table(
+            "Billable Services", ("Datacenter", "Services", "Service instances"), rows, everywhere
+        )
     if not given["billable"]:
         mesh = [
             (name, kind, str(count))
             for name, one in datacenters
             for kind, count in sorted(one["ConnectServiceInstances"].items())
         ]
-        _print_table("Connect Services", ("Datacenter", "Type", "Service instances"), mesh, everywhere)
+        _print_usage_table("Connect Services", ("Datacenter", "Type", "Service instances"), mesh, everywhere)
 
 
-def _print_table(
+def _print_usage_table(
     title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool
 ) -> None:
     """Print a table of service usage under a title.

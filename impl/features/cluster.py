@@ -46,7 +46,7 @@ class ClusterSettings(msgspec.Struct, frozen=True):
 CLUSTER = Schema("cluster", ClusterSettings, lambda row: "")
 
 
-def get_cluster(store: Store) -> ClusterSettings:
+def get_cluster_settings(store: Store) -> ClusterSettings:
     """Return the cluster's row. Its id is empty until the first leader assigns one."""
     return store[CLUSTER].get("") or ClusterSettings()
 
@@ -63,7 +63,7 @@ class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
     anew: bool = False
 
     def apply(self, store: Store, index: int) -> bool:
-        row = get_cluster(store)
+        row = get_cluster_settings(store)
         if self.anew or not row.id:
             autopilot = row.autopilot
             if not row.id and not row.modify_index:  # otherwise autopilot is already configured
@@ -83,16 +83,16 @@ class ConfigureAutopilot(Command[bool], frozen=True, tag="autopilot"):
     modify_index: Unsigned | None = None
 
     def apply(self, store: Store, index: int) -> bool:
-        row = get_cluster(store)
+        row = get_cluster_settings(store)
         if self.modify_index not in (None, row.modify_index):
             return False
         store[CLUSTER].put(index, msgspec.structs.replace(row, autopilot=self.autopilot, modify_index=index))
         return True
 
 
-class GetCluster(Query[ClusterSettings], frozen=True, tag="Operator.AutopilotGetConfiguration"):
+class GetClusterSettings(Query[ClusterSettings], frozen=True, tag="Operator.AutopilotGetConfiguration"):
     def execute(self, store: Store) -> tuple[int, ClusterSettings]:
-        return store[CLUSTER].index, get_cluster(store)
+        return store[CLUSTER].index, get_cluster_settings(store)
 
 
 class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
@@ -115,7 +115,7 @@ class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        row = (await exchange.request(GetCluster())).result
+        row = (await exchange.request(GetClusterSettings())).result
         autopilot = row.autopilot
         return exchange.respond_with_json(
             _AutopilotJson(
@@ -150,7 +150,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
 
 FEATURE = Feature(
     tables=(CLUSTER,),
-    queries=(GetCluster,),
+    queries=(GetClusterSettings,),
     commands=(AssignClusterId, ConfigureAutopilot),
     routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle_autopilot_config_request)},
 )

@@ -137,7 +137,7 @@ class FireEvent(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
     event: bytes
 
     @property
-    def has_effect(self) -> bool:
+    def has_side_effects(self) -> bool:
         return True
 
     async def execute(self, server: ServerContext) -> bool:

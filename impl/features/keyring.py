@@ -63,7 +63,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
     """The caller's options, with the token that the other datacenters need to authorize the operation."""
 
     @property
-    def has_effect(self) -> bool:
+    def has_side_effects(self) -> bool:
         return self.question != keys.LIST
 
     async def execute(self, server: ServerContext) -> list[PoolKeyringResult]:
@@ -115,7 +115,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
         try:
             return (await server.request(there, options)).result
         except RequestFailed as error:
-            if self.has_effect:  # the error may imply no effect, but the local pools were changed
+            if self.has_side_effects:  # the error may imply no effect, but the local pools were changed
                 text = f"{datacenter}: {error}; other datacenters may have made the change"
                 raise RequestFailed(text, FailureCode.UNKNOWN) from error
             if error.is_rate_limited:  # a retry would ask all the other pools again

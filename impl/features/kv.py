@@ -219,7 +219,7 @@ class Delete(Command[bool], frozen=True, tag="delete"):
     def apply(self, store: Store, index: int) -> bool:
         old = store[PAIRS].get(self.key)
         if old is not None:
-            _remove_from_lock_index(store, index, old)
+            _remove_lock_row(store, index, old)
             store[PAIRS].remove(index, self.key)
             store[TOMBSTONES].put(index, Tombstone(self.key, index))
         return True
@@ -249,7 +249,7 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
     def apply(self, store: Store, index: int) -> bool:
         if len(store[LOCKS]):
             for pair in store[PAIRS].list_rows_with_prefix(self.prefix):
-                _remove_from_lock_index(store, index, pair)
+                _remove_lock_row(store, index, pair)
         if store[PAIRS].remove_rows_with_prefix(index, self.prefix):
             store[TOMBSTONES].remove_rows_with_prefix(index, self.prefix)
             if self.prefix:
@@ -304,13 +304,13 @@ class Release(Command[bool | str], frozen=True, tag="unlock"):
         old = store[PAIRS].get(self.key)
         if old is None or old.session != self.session:
             return False
-        _remove_from_lock_index(store, index, old)
+        _remove_lock_row(store, index, old)
         new = Pair(self.key, self.value, self.flags, old.create_index, index, old.lock_index)
         store[PAIRS].put(index, new)
         return True
 
 
-def _remove_from_lock_index(store: Store, index: int, pair: Pair) -> None:
+def _remove_lock_row(store: Store, index: int, pair: Pair) -> None:
     if pair.session is not None:
         store[LOCKS].remove(index, f"{pair.session}\0{pair.key}")
 

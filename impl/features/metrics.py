@@ -48,11 +48,11 @@ def _read_runtime_gauges() -> dict[str, float]:
 
 def _list_sampled_metrics(exchange: Exchange) -> Iterator[Metric]:
     for (name, values), sample in sorted(exchange.agent.samples.items()):
-        texts = [value if isinstance(value, str) else _path_to_label(value) for value in values]
+        texts = [value if isinstance(value, str) else _url_path_to_metric_label(value) for value in values]
         yield Metric(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
 
 
-def _path_to_label(path: bytes) -> str:
+def _url_path_to_metric_label(path: bytes) -> str:
     """Convert a route's path to a label value: `/v1/kv/` becomes `v1_kv_`."""
     return path.decode("latin-1").removeprefix("/").replace("/", "_")
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.impl.features.cluster import get_cluster
+from splitbrain.impl.features.cluster import get_cluster_settings
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.http.exchange import Exchange, Route
@@ -127,7 +127,7 @@ class AutopilotServerHealth(msgspec.Struct, frozen=True):
 
 def assess_server_health(server: ServerContext) -> list[AutopilotServerHealth]:
     """Return the health of every Raft peer. `server` must be the leader."""
-    core, autopilot = server.core, get_cluster(server.driver.machine.store).autopilot
+    core, autopilot = server.core, get_cluster_settings(server.driver.machine.store).autopilot
     found = []
     for peer in list_peers(server):
         progress = core.progress.get(peer.id)

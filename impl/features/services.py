@@ -31,7 +31,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.records import CheckSpec, make_definition_key
+from splitbrain.impl.records import CheckSpec, make_service_or_check_key
 
 READ, WRITE = Access.READ, Access.WRITE
 
@@ -264,7 +264,9 @@ def add_service_and_check_definitions(
             made[service.id] = service
             own = one.to_check_specs(scripts=scripts)
             probes += own
-            tokens |= dict.fromkeys([make_definition_key(service), *map(make_definition_key, own)], one.token)
+            tokens |= dict.fromkeys(
+                [make_service_or_check_key(service), *map(make_service_or_check_key, own)], one.token
+            )
     for number, given in enumerate(checks, 1):
         with _add_definition_name_to_errors("checks", number, given):
             check = body.convert(given, CheckDefinition)
@@ -273,7 +275,7 @@ def add_service_and_check_definitions(
             if check.service_id and check.service_id not in made:
                 raise ValueError(f'ServiceID "{check.service_id}" is defined nowhere')
             probes.append(check.to_check_spec(check.name, check.name, check.service_id, scripts=scripts))
-            tokens[make_definition_key(probes[-1])] = check.token
+            tokens[make_service_or_check_key(probes[-1])] = check.token
     return replace(config, services=tuple(made.values()), checks=tuple(probes), definition_tokens=tokens)
 
 
@@ -305,7 +307,7 @@ async def _register_service(exchange: Exchange) -> Response:
     authority = await exchange.resolve_token()
     authority.require(WRITE, "service", service.name)
     _authorize_service_write(exchange, authority, service.id)
-    token = given.token or exchange.request_token
+    token = given.token or exchange.client_supplied_token
     await exchange.agent.local.register_service(service, probes, token, alone=alone)
     return await _respond_after_catalog_sync(exchange)
 
@@ -427,7 +429,7 @@ async def _add_or_remove_maintenance_check(exchange: Exchange, check: CheckSpec,
     if not enable:
         await exchange.agent.local.remove_check(check.id)
     elif check.id not in exchange.agent.local.checks:  # otherwise the first reason stays
-        await exchange.agent.local.add_check(check, exchange.request_token)
+        await exchange.agent.local.add_check(check, exchange.client_supplied_token)
     return await _respond_after_catalog_sync(exchange)
 
 
@@ -458,7 +460,7 @@ async def _register_check(exchange: Exchange) -> Response:
     else:
         authority.require(WRITE, "node", exchange.agent.config.node_name)
     _authorize_check_write(exchange, authority, probe.id)
-    await known.add_check(probe, given.token or exchange.request_token)
+    await known.add_check(probe, given.token or exchange.client_supplied_token)
     return await _respond_after_catalog_sync(exchange)
 
 

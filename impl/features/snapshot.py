@@ -116,7 +116,7 @@ class TakeStaleSnapshot(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot
 # --- Restoring a snapshot
 
 
-class RestorePreflight(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
+class CheckRestoreIsAllowed(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
     """A preflight request for a restore. It succeeds if there is a leader and the caller has permission."""
 
     async def execute(self, server: ServerContext) -> bool:
@@ -191,11 +191,11 @@ class Restore(IncrementalCommand[str], frozen=True, tag="restore-snapshot"):
         if ready.failure:
             return str(ready.failure)
         held = _list_locks_with_delay(store)
-        here = cluster.get_cluster(store)
+        here = cluster.get_cluster_settings(store)
         for table in store.tables:
             if table.schema is not PARTS:
                 store.outdated.append(table.replace_all(ready.tables[table.schema.name], index))
-        there = cluster.get_cluster(store)
+        there = cluster.get_cluster_settings(store)
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, LastChangeIndex(GONE, index))
@@ -295,7 +295,7 @@ async def _handle_save_request(exchange: Exchange) -> Response:
 
 async def _handle_restore_request(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
-    await exchange.request(RestorePreflight(), at_once=True)
+    await exchange.request(CheckRestoreIsAllowed(), at_once=True)
     agent = exchange.agent
     await restore(
         await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.generate_uuid(), exchange.apply
@@ -336,7 +336,7 @@ async def _handle_snapshot_request(exchange: Exchange) -> Response:
 
 FEATURE = Feature(
     tables=(PARTS,),
-    queries=(TakeSnapshot, TakeStaleSnapshot, RestorePreflight),
+    queries=(TakeSnapshot, TakeStaleSnapshot, CheckRestoreIsAllowed),
     commands=(StageRestorePart, DiscardRestoreParts, Restore),
     routes={"/v1/snapshot": Route(("GET", "PUT"), _handle_snapshot_request)},
     duties=(discard_abandoned_restores,),

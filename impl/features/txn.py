@@ -237,7 +237,7 @@ def _acquire_or_release_lock(
         raise _OperationFailed(f"failed to {operation.verb} key {_quote(key)}, {why_not}")
 
 
-class _RowAccessors(NamedTuple):
+class _CatalogRowFunctions(NamedTuple):
     """The functions with which a transaction gets, puts, removes and describes one kind of catalog row:
     nodes, services or checks."""
 
@@ -256,19 +256,19 @@ def _get_node(store: Store, wanted: Node) -> Node | None:
 
 
 _ROWS = {
-    "node": _RowAccessors(
+    "node": _CatalogRowFunctions(
         _get_node,
         catalog.put_node,
         lambda store, index, one: catalog.remove_node(store, index, one.name),
         lambda one: f"node {_quote(one.name)}",
     ),
-    "service": _RowAccessors(
+    "service": _CatalogRowFunctions(
         lambda store, one: catalog.get_service(store, one.node, one.id),
         catalog.put_service,
         lambda store, index, one: catalog.remove_service(store, index, one.node, one.id),
         lambda one: f"service {_quote(one.id)} on node {_quote(one.node)}",
     ),
-    "check": _RowAccessors(
+    "check": _CatalogRowFunctions(
         lambda store, one: catalog.get_check(store, one.node, one.id),
         catalog.put_check,
         lambda store, index, one: catalog.remove_check(store, index, one.node, one.id),

@@ -2,10 +2,10 @@
 
     server = true                     # {"server": True,
     retry_join = ["10.0.0.1"]         #  "retry_join": ["10.0.0.1"],
-    service "web" { port = 80 }       #  "service": Blocks([{"web": Blocks([{"port": 80}])}])}
+    service "web" { port = 80 }       #  "service": RepeatedBlocks([{"web": RepeatedBlocks([{"port": 80}])}])}
 
-A key may be repeated, so its objects are always returned as a `Blocks` list. `unwrap_blocks` unwraps single
-objects, for callers that know which keys can repeat.
+A key may be repeated, so its objects are always returned as a `RepeatedBlocks` list. `unwrap_blocks`
+unwraps single objects, for callers that know which keys can repeat.
 
 Rules
 -----
@@ -39,7 +39,7 @@ class HclError(ValueError):
         self.why = why
 
 
-class Blocks(list[dict[str, Any]]):
+class RepeatedBlocks(list[dict[str, Any]]):
     """The HCL blocks that share a key, such as several `service { ... }`, in source order."""
 
 
@@ -51,12 +51,12 @@ def parse(text: str) -> dict[str, Any]:
 
 
 def unwrap_blocks(value: Any) -> Any:
-    """Return `value` with each `Blocks` replaced by its only object, or by a list if it has several."""
+    """Return `value` with each `RepeatedBlocks` replaced by its only object, or else by a list."""
     if isinstance(value, dict):
         return {key: unwrap_blocks(one) for key, one in value.items()}
     if isinstance(value, list):
         values = [unwrap_blocks(one) for one in value]
-        return values[0] if isinstance(value, Blocks) and len(values) == 1 else values
+        return values[0] if isinstance(value, RepeatedBlocks) and len(values) == 1 else values
     return value
 
 
@@ -65,7 +65,7 @@ def exceeds_max_nesting(value: Any) -> bool:
     level = [value]
     for _ in range(DEPTH_MAX + 1):
         inner = (one for outer in level for one in (outer.values() if isinstance(outer, dict) else outer))
-        blocks = (part for one in inner for part in (one if isinstance(one, Blocks) else [one]))
+        blocks = (part for one in inner for part in (one if isinstance(one, RepeatedBlocks) else [one]))
         if not (level := [one for one in blocks if isinstance(one, dict | list)]):
             return False
     return True
@@ -281,13 +281,13 @@ class _Parser:
             keys = self._parse_keys()
             if self._token.kind == "LBRACE":
                 self._depth += len(keys) - 1  # each label is an object of its own
-                value: Any = Blocks([self._parse_object()])
+                value: Any = RepeatedBlocks([self._parse_object()])
                 self._depth -= len(keys) - 1
             else:
                 self._consume_token()
                 value = self._parse_value()
             for key in reversed(keys[1:]):
-                value = Blocks([{key: value}])
+                value = RepeatedBlocks([{key: value}])
             try:
                 _set_or_extend_key(items, keys[0], value)
             except ValueError as error:
@@ -326,7 +326,7 @@ class _Parser:
             case "NUMBER" | "FLOAT" | "BOOL" | "STRING" | "HEREDOC":
                 return self._consume_token().value
             case "LBRACE":
-                return Blocks([self._parse_object()])
+                return RepeatedBlocks([self._parse_object()])
             case "LBRACK":
                 return self._parse_list()
         raise self._make_error(f"Unknown token: {self._token.kind} {self._token.text}")
@@ -399,6 +399,8 @@ def _build_json_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     joined: dict[str, Any] = {}
     for key, value in pairs:
         _set_or_extend_key(
-            joined, key, Blocks([value]) if isinstance(value, dict) else "" if value is None else value
+            joined,
+            key,
+            RepeatedBlocks([value]) if isinstance(value, dict) else "" if value is None else value,
         )
     return joined

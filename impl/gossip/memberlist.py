@@ -180,12 +180,12 @@ class Memberlist(Swim):
     def _schedule_staggered_first_tick(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
         return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
-    def _add_shared_nodes(self, nodes: Mapping[str, Node]) -> None:
+    def _add_copy_on_write_members(self, nodes: Mapping[str, Node]) -> None:
         """Add live members whose records are shared with other agents in this process.
 
         The push/pull interval is adjusted to the new size of the pool. See `join_pool_without_messages`.
         """
-        self._table.add_shared_nodes(nodes)
+        self._table.add_nodes_without_copying(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
         self._push_pull_timer = self._schedule_staggered_first_tick(interval_ns, self._on_push_pull_timer)

@@ -284,5 +284,5 @@ def join_pool_without_messages(cores: Sequence[Gossip]) -> None:
     nodes = {core.name: copy.copy(core._me) for core in cores}
     records = {core.name: copy.copy(core._records[core.name]) for core in cores}
     for core in cores:
-        core._add_shared_nodes(nodes)
+        core._add_copy_on_write_members(nodes)
         core._records = CopyOnWriteDict(records)

@@ -103,7 +103,7 @@ class NodeTable:
     def list_nodes(self) -> tuple[Node, ...]:
         return tuple(self._order)
 
-    def add_shared_nodes(self, shared: Mapping[str, Node]) -> None:
+    def add_nodes_without_copying(self, shared: Mapping[str, Node]) -> None:
         """Add the live nodes in `shared` without copying their records, so that many tables can share them.
 
         If this table already has a node of the same name, it keeps its own record.

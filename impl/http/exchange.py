@@ -65,7 +65,7 @@ class Exchange(NamedTuple):
         return self.parameters.get("dc", "") or self.agent.config.datacenter
 
     @property
-    def request_token(self) -> str:
+    def client_supplied_token(self) -> str:
         """The ACL token in the request; empty if there is none."""
         if b"token=" in self.query and (given := self.parameters.get("token")):
             return given
@@ -74,7 +74,7 @@ class Exchange(NamedTuple):
     @property
     def token(self) -> str:
         """The effective ACL token: the request's, or else the agent's default token."""
-        return self.request_token or self.agent.tokens.default
+        return self.client_supplied_token or self.agent.tokens.default
 
     @property
     def options(self) -> Options:

@@ -122,7 +122,7 @@ def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
             steps.append([])
         else:
             steps[-1].append(json.loads(token) if token.startswith('"') else token.strip("`"))
-    if len(steps) == 1 and (addresses := _evaluate_get_ip_shortcut(steps[0], found)) is not None:
+    if len(steps) == 1 and (addresses := _evaluate_address_function(steps[0], found)) is not None:
         return " ".join(str(one.address.ip) for one in addresses)
     found = _evaluate_pipeline_source(steps[0], found)
     for step in steps[1:-1]:
@@ -135,7 +135,7 @@ def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
     raise ValueError('it must end in attr "address" or join "address" " "')
 
 
-def _evaluate_get_ip_shortcut(step: list[str], found: list[Interface]) -> list[Interface] | None:
+def _evaluate_address_function(step: list[str], found: list[Interface]) -> list[Interface] | None:
     match step:
         case ["GetPrivateIP"]:
             unroutable = [one for one in found if one.is_default and one.address.ip.is_private]

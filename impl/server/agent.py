@@ -18,7 +18,7 @@ from uuid import UUID
 from splitbrain.impl.acl.authority import UNLIMITED, Authorizer
 from splitbrain.impl.config import AgentConfig, parse_address
 from splitbrain.impl.features import COMMANDS, DUTIES, ROUTES, TABLES
-from splitbrain.impl.features.cluster import CLUSTER, get_cluster
+from splitbrain.impl.features.cluster import CLUSTER, get_cluster_settings
 from splitbrain.impl.features.coordinate import send_coordinate_updates
 from splitbrain.impl.features.events import EventBuffer
 from splitbrain.impl.features.server_tags import parse_server_tags
@@ -63,7 +63,7 @@ Result = TypeVar("Result")
 log = logging.getLogger("agent")
 
 
-async def _reload_nothing() -> Sequence[str]:
+async def _skip_config_reload() -> Sequence[str]:
     return ()
 
 
@@ -130,7 +130,7 @@ class Agent:
         self._pool.gossip.reject_members = self._find_reasons_to_reject_members
         self.local = LocalState(config, ports, self.request, self.members, self.tokens)
         self.events = EventBuffer(config.node_name, self.local)
-        self.reload: Callable[[], Awaitable[Sequence[str]]] = _reload_nothing
+        self.reload: Callable[[], Awaitable[Sequence[str]]] = _skip_config_reload
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
         RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
@@ -162,7 +162,7 @@ class Agent:
         await self._pool.open()
         if self.wan is not None:
             self._spawn_task(self.wan.join_configured_wan_addresses())
-            self._spawn_task(self.wan.run_flood_join_loop())
+            self._spawn_task(self.wan.run_auto_join_loop())
         self._on_members_changed()
         self._spawn_task(self._join_configured_addresses())
         self._spawn_task(self._router.run_rebalance_loop())
@@ -244,10 +244,10 @@ class Agent:
                 self._gossip,
                 config.serf_wan_port,
                 self.members,
-                lambda: get_cluster(machine.store).id,
+                lambda: get_cluster_settings(machine.store).id,
                 self._on_members_changed,
             )
-            machine.store[CLUSTER].watches.watch_key("", self.wan.wake_flood_join_loop)
+            machine.store[CLUSTER].watches.watch_key("", self.wan.wake_auto_join_loop)
             self._router.wan = self.wan
         self._spawn_task(self._membership.bootstrap_cluster())
         self._spawn_task(
@@ -469,7 +469,7 @@ class Agent:
         self._servers.update(servers)
         alive = {server.address for server in servers}
         if self.wan is not None:
-            self.wan.wake_flood_join_loop()
+            self.wan.wake_auto_join_loop()
             alive, failed = alive | self.wan.alive_addresses, failed | self.wan.failed_addresses
         self._router.on_members_changed(alive, failed)
         if self._membership is not None:

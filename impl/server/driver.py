@@ -71,7 +71,7 @@ PROPOSAL_DELAY_NS_MAX = 50_000_000
 log = logging.getLogger("agent.raft")
 
 
-def time_until_snapshot_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
+def compute_snapshot_stagger_delay_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
     """Return the time until this server's turn to snapshot a large state.
 
     Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
@@ -382,7 +382,10 @@ class Driver:
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
             for entry in entries:
-                if size >= APPLIED_BYTES_AT_ONCE or self._prepare_entry_in_steps(entry) is not None:
+                if (
+                    size >= APPLIED_BYTES_AT_ONCE
+                    or self._prepare_slow_command_incrementally(entry) is not None
+                ):
                     break
                 self._apply_entry(entry)
                 at_once += 1
@@ -393,7 +396,7 @@ class Driver:
             self._backlog.extend(entries[at_once:])
             self._catching_up = self._loop.create_task(self._apply_deferred_entries())
 
-    def _prepare_entry_in_steps(self, entry: Entry) -> Iterator[None] | None:
+    def _prepare_slow_command_incrementally(self, entry: Entry) -> Iterator[None] | None:
         return (
             self.machine.prepare_long_command(entry.index, entry.data)
             if entry.kind == EntryKind.COMMAND
@@ -419,7 +422,7 @@ class Driver:
         entries = size = 0
         try:
             while self._backlog:
-                for _ in self._prepare_entry_in_steps(self._backlog[0]) or ():
+                for _ in self._prepare_slow_command_incrementally(self._backlog[0]) or ():
                     await asyncio.sleep(0)
                 if self.failed.done():
                     return
@@ -589,7 +592,7 @@ class Driver:
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
                 if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
                     await self._clock.sleep(
-                        time_until_snapshot_turn_ns(
+                        compute_snapshot_stagger_delay_ns(
                             self.core.id, self.core.configuration, self._clock.wall_ns()
                         )
                     )

@@ -43,7 +43,7 @@ from splitbrain.impl.features.acl.queries import (
     ResolvedToken,
     ResolveToken,
     is_bootstrapped,
-    resolve_identity,
+    resolve_token_by_secret,
 )
 from splitbrain.impl.features.acl.rows import (
     ANONYMOUS_SECRET,
@@ -179,7 +179,7 @@ class AclGuard:
         return lambda: self._get_authorizer(identity)
 
     def _resolve_token_from_store(self, store: Store, secret: str) -> Authorizer:
-        identity = resolve_identity(store, secret, self._config.datacenter)
+        identity = resolve_token_by_secret(store, secret, self._config.datacenter)
         if identity is None or 0 < identity.expires_ns < self._ports.clock.wall_ns():
             missing = "" if is_bootstrapped(store) else f"{NOT_BOOTSTRAPPED}: "
             raise RequestFailed(missing + NOT_FOUND, FailureCode.DENIED)

@@ -29,7 +29,7 @@ from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.formats.versions import to_versioned_dict
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.records import CheckSpec, make_definition_key
+from splitbrain.impl.records import CheckSpec, make_service_or_check_key
 from splitbrain.impl.requests import FailureCode, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.probes import CheckStatusDebouncer, run_health_check
@@ -61,7 +61,7 @@ class _SavedRegistrations(msgspec.Struct, frozen=True):
     services: tuple[Service, ...] = ()
     probes: tuple[CheckSpec, ...] = ()
     tokens: dict[str, str] = {}
-    """The token of each registration, by `make_definition_key`."""
+    """The token of each registration, by `make_service_or_check_key`."""
 
 
 class LocalState:
@@ -91,7 +91,7 @@ class LocalState:
         self._members = members
         self._tokens = tokens
         self._registration_tokens: dict[str, str] = {}
-        """The token of each registration, by `make_definition_key`."""
+        """The token of each registration, by `make_service_or_check_key`."""
         self._changed = asyncio.Event()
         self.next_change = asyncio.Event()
         """An event that each change sets and replaces. A waiter must take it before it reads the state."""
@@ -118,8 +118,8 @@ class LocalState:
             others = self._find_check_ids(service.id) - wanted.keys() if alone else set()
             services = {**self.services, service.id: service}
             registrars = {
-                make_definition_key(service): token,
-                **{make_definition_key(probe): token for probe in wanted.values()},
+                make_service_or_check_key(service): token,
+                **{make_service_or_check_key(probe): token for probe in wanted.values()},
             }
             await self._persist_registrations(
                 services, {**self._probes, **wanted}, others, registrars=registrars
@@ -151,7 +151,7 @@ class LocalState:
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
             await self._persist_registrations(
-                self.services, probes, registrars={make_definition_key(probe): token}
+                self.services, probes, registrars={make_service_or_check_key(probe): token}
             )
             self._install_check(probe)
         self._mark_changed()
@@ -232,7 +232,7 @@ class LocalState:
             tuple(one for id_, one in services.items() if id_ not in defined[0]),
             tuple(one for id_, one in probes.items() if id_ not in defined[1] and id_ not in gone),
         )
-        known = {*map(make_definition_key, kept.services), *map(make_definition_key, kept.probes)}
+        known = {*map(make_service_or_check_key, kept.services), *map(make_service_or_check_key, kept.probes)}
         merged = {**self._registration_tokens, **(registrars or {})}
         tokens = {name: token for name, token in merged.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
@@ -421,15 +421,15 @@ class LocalState:
 
     def _get_registration_token(self, row: Service | Check) -> str:
         defined = {
-            *map(make_definition_key, self._config.services),
-            *map(make_definition_key, self._config.checks),
+            *map(make_service_or_check_key, self._config.services),
+            *map(make_service_or_check_key, self._config.checks),
         }
-        if make_definition_key(row) in defined:
+        if make_service_or_check_key(row) in defined:
             return (
-                self._config.definition_tokens.get(make_definition_key(row))
+                self._config.definition_tokens.get(make_service_or_check_key(row))
                 or self._tokens.registration_token
             )
-        return self._registration_tokens.get(make_definition_key(row), "") or self._tokens.default
+        return self._registration_tokens.get(make_service_or_check_key(row), "") or self._tokens.default
 
     async def _sync_to_catalog(self) -> bool:
         """Make the catalog match the local state, and return whether it accepted everything.

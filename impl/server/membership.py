@@ -16,7 +16,12 @@ from typing import Literal
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.cluster import AssignClusterId, AutopilotConfig, ConfigureAutopilot, get_cluster
+from splitbrain.impl.features.cluster import (
+    AssignClusterId,
+    AutopilotConfig,
+    ConfigureAutopilot,
+    get_cluster_settings,
+)
 from splitbrain.impl.features.feature import LeaderContext
 from splitbrain.impl.features.server_tags import ServerInfo, parse_server_tags
 from splitbrain.impl.gossip import Member
@@ -174,14 +179,14 @@ class RaftMembershipManager:
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
         )
         forced = core.is_configuration_from_recovery
-        if not get_cluster(leader.store).id:
+        if not get_cluster_settings(leader.store).id:
             autopilot = AutopilotConfig(
                 *(getattr(self._config, name) for name in AutopilotConfig.__struct_fields__)
             )
             # `AssignClusterId` sets the stabilization time.
             if autopilot != AutopilotConfig(server_stabilization_ns=autopilot.server_stabilization_ns):
                 await leader.apply(ConfigureAutopilot(autopilot, modify_index=0))
-        if forced or not get_cluster(leader.store).id:
+        if forced or not get_cluster_settings(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             # A lost server may return with entries that the recovery discarded. A new id keeps it out.
             await leader.apply(AssignClusterId(name, self._config.server_stabilization_ns, forced))
@@ -207,7 +212,7 @@ class RaftMembershipManager:
             await self._wait_for_membership_change(pause_ns)
 
     async def _choose_configuration_change(self, leader: LeaderContext) -> ConfigurationChange | None:
-        row = get_cluster(leader.store)
+        row = get_cluster_settings(leader.store)
         configuration = self._driver.core.configuration
         alive = self._list_servers_with_status("alive")
         change = choose_configuration_change(
@@ -263,9 +268,9 @@ class RaftMembershipManager:
                 )
         except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
-            return self._log_server_refusal(server, "unreachable", why)
+            return self._log_why_server_not_added(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
-            return self._log_server_refusal(
+            return self._log_why_server_not_added(
                 server, "mistaken", f"{server.address_text} is {identity.id} of {identity.datacenter}"
             )
         core = self._driver.core
@@ -277,11 +282,11 @@ class RaftMembershipManager:
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
             why = f"it belongs to another cluster ({identity.cluster}): empty its data directory to add it"
-            return self._log_server_refusal(server, "foreign", why)
+            return self._log_why_server_not_added(server, "foreign", why)
         self._refused.pop(server.id, None)
         return True
 
-    def _log_server_refusal(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
+    def _log_why_server_not_added(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
         """Log the message `why`, which explains why `server` is not added to Raft. Always return False.
 
         `obstacle` is the kind of reason. Nothing is logged if the server was last refused for the same kind

@@ -10,7 +10,7 @@ Rules (Consul: agent/consul/rpc.go, canRetry)
    request and a busy server are always retried, because nothing has happened. A lost connection is retried
    only for requests without an effect. A retry starts as soon as the leader or the servers change, or after a
    random pause.
-2. A request with an effect (`has_effect`) is never sent again after its response was lost. It fails with
+2. A request that `has_side_effects` is never sent again after its response was lost. It fails with
    `FailureCode.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NO_REMOTE_SERVER.
    Those four texts prove that the request had no effect. (Consul resends events, renewals and keyring
    changes.)
@@ -37,7 +37,7 @@ import msgspec
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import kv, txn
-from splitbrain.impl.features.cluster import get_cluster
+from splitbrain.impl.features.cluster import get_cluster_settings
 from splitbrain.impl.features.distances import list_datacenters_by_distance
 from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.gossip import Gossip
@@ -52,7 +52,7 @@ from splitbrain.impl.requests import (
     RequestFailed,
     ServerIdentity,
     ServerRequest,
-    has_effect,
+    has_side_effects,
 )
 from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver, LeadershipLost
@@ -282,7 +282,7 @@ class Router:
     def identity(self) -> ServerIdentity:
         """Return this server's id, datacenter, cluster id, Raft peers and era (see `impl.raft.terms`)."""
         assert self._driver is not None
-        name = get_cluster(self._driver.machine.store).id
+        name = get_cluster_settings(self._driver.machine.store).id
         peers = tuple(server.id for server in self.core.configuration.servers)
         return ServerIdentity(self._config.node_id, self._config.datacenter, name, peers, self.core.era)
 
@@ -432,7 +432,7 @@ class Router:
             raise _NoResponseError(f"rpc error getting client: failed to get conn: {error}") from error
         except ConnectionLost as error:
             text = f"rpc error making call: {error}"
-            if has_effect(request):
+            if has_side_effects(request):
                 raise RequestFailed(text, FailureCode.UNKNOWN) from error
             raise _NoResponseError(text) from error
         except RequestFailed as error:

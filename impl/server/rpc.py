@@ -28,8 +28,8 @@ from splitbrain.impl.requests import (
     Request,
     RequestFailed,
     decode_result,
-    has_effect,
     has_immutable_result,
+    has_side_effects,
 )
 from splitbrain.impl.server.frames import DECODE_ERRORS, FRAME_BYTES_MAX, RPC, FramedConnection
 from splitbrain.impl.state.result_cache import ResultCache
@@ -176,7 +176,7 @@ class RpcServer:
 
     async def _handle_call(self, call: Call, request: Request[Any]) -> None:
         message: Answer | Failure
-        done = has_effect(request)
+        done = has_side_effects(request)
         """Whether the request has an effect, so that it must not be retried if its response cannot be
         sent."""
         try:
@@ -197,9 +197,9 @@ class RpcServer:
         if len(encoded) > size_max:
             why = f"the answer has {len(encoded)} bytes, at most {size_max} can be sent: ask for less"
             encoded = _encode(Failure(call.id, FailureCode.UNKNOWN if done else FailureCode.REFUSED, why))
-        if self._outbox.unread_bytes + len(encoded) > UNREAD_BYTES_MAX and len(encoded) > PART_BYTES:
+        if self._outbox.backlog_bytes + len(encoded) > UNREAD_BYTES_MAX and len(encoded) > PART_BYTES:
             # Fail only this call, so that the other calls on the connection keep their responses.
-            why = f"{self._outbox.unread_bytes} bytes are unread"
+            why = f"{self._outbox.backlog_bytes} bytes are unread"
             encoded = _encode(Failure(call.id, FailureCode.UNKNOWN if done else FailureCode.BUSY, why))
         self._outbox.send(call.id, encoded)
 
@@ -222,7 +222,7 @@ class _ResponseQueue:
         frames.writable = self._send_response_parts
 
     @property
-    def unread_bytes(self) -> int:
+    def backlog_bytes(self) -> int:
         return self._unsent_bytes + self._frames.unsent_bytes
 
     def send(self, call_id: int, answer: bytes) -> None:
@@ -232,8 +232,8 @@ class _ResponseQueue:
             self._long.append((call_id, memoryview(answer)))
             self._unsent_bytes += len(answer)
             self._send_response_parts()
-        if self.unread_bytes > UNREAD_BYTES_MAX:
-            self._frames.log_and_abort(f"it leaves {self.unread_bytes} bytes of answers unread")
+        if self.backlog_bytes > UNREAD_BYTES_MAX:
+            self._frames.log_and_abort(f"it leaves {self.backlog_bytes} bytes of answers unread")
             self._long.clear()
             self._unsent_bytes = 0
 
@@ -323,7 +323,7 @@ class _RpcClient:
     async def call(
         self, request: Request[Any], options: Options, forwarded: bool, timeout_ns: int
     ) -> Reply[Any]:
-        frames = self._frames or await self._open_connection()
+        frames = self._frames or await self._await_shared_connection()
         if self._end or not frames.is_open:  # it closed before this task resumed
             raise ServerUnreachable(f"{self._name}: {self._end or 'closed'}")
         try:
@@ -347,7 +347,7 @@ class _RpcClient:
             if self._waiting.pop(call_id, None) is not None:
                 frames.send(_encode(Cancel(call_id)))
 
-    async def _open_connection(self) -> FramedConnection:
+    async def _await_shared_connection(self) -> FramedConnection:
         """Open the connection. All callers share one attempt, and cancelling a caller does not cancel it."""
         if self._opening is None:
             loop = asyncio.get_running_loop()
@@ -437,7 +437,7 @@ class _RpcClient:
         responses, because they cannot be retried."""
         self._end = why
         self._cancel_connect_attempt()
-        self._fail_calls(lambda request: not has_effect(request), why)
+        self._fail_calls(lambda request: not has_side_effects(request), why)
 
     def _cancel_connect_attempt(self) -> None:
         opening, self._opening = self._opening, None

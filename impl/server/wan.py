@@ -180,8 +180,8 @@ class WanPool:
 
     # --- Local servers
 
-    def wake_flood_join_loop(self) -> None:
-        """Wake `run_flood_join_loop`, the task that joins the LAN pool's servers to the WAN pool. Call this
+    def wake_auto_join_loop(self) -> None:
+        """Wake `run_auto_join_loop`, the task that joins the LAN pool's servers to the WAN pool. Call this
         when the LAN members or the cluster id may have changed."""
         self._flood_requested.set()
 
@@ -197,7 +197,7 @@ class WanPool:
             config.retry_max_wan,
         )
 
-    async def run_flood_join_loop(self) -> None:
+    async def run_auto_join_loop(self) -> None:
         """Keep joining the LAN pool's servers to the WAN pool (Consul's flood join). Runs until cancelled."""
         pause_ns = FLOOD_RETRY_NS
         logged: set[tuple[Address, str]] = set()
@@ -216,7 +216,7 @@ class WanPool:
                 )
             logged = failed
             pause_ns = min(2 * pause_ns, FLOOD_INTERVAL_NS) if failed else FLOOD_RETRY_NS
-            await self._wait_for_flood_join_wakeup(pause_ns if failed else FLOOD_INTERVAL_NS)
+            await self._wait_for_auto_join_request(pause_ns if failed else FLOOD_INTERVAL_NS)
 
     def _log_datacenter_name_conflicts(self) -> None:
         """Log an error for each WAN member from another cluster that uses the same datacenter name as this
@@ -249,7 +249,7 @@ class WanPool:
             and 0 < int(port) < 65536
         ]
 
-    async def _wait_for_flood_join_wakeup(self, timeout_ns: int) -> None:
+    async def _wait_for_auto_join_request(self, timeout_ns: int) -> None:
         clock = self._ports.clock
         timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._flood_requested.set)
         try:

@@ -89,7 +89,7 @@ class StepRecorder:
         `node`. `core` must come from `RaftInvariants.instrument_core_class`."""
         return cast(type[Raft], type(core.__name__, (_TracedRaft, core), {"_steps": self, "_node": node}))
 
-    def register_server_node_name(self, core: Raft, node: str) -> None:
+    def map_server_id_to_node(self, core: Raft, node: str) -> None:
         self._nodes[core.id] = node
 
     def record_raft_state(self, core: Raft, node: str) -> None:
@@ -181,7 +181,7 @@ class StepRecorder:
         fields = {"_steps": self, "_node": node, "_traced_name": name}
         return cast(type[Gossip], type(core.__name__, (_TracedGossip, core), fields))
 
-    def register_member_node_name(self, core: Gossip, node: str) -> None:
+    def map_gossip_member_to_node(self, core: Gossip, node: str) -> None:
         self._nodes[core.name] = self._nodes[core._me.address] = node
 
     def record_gossip_effects(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
@@ -239,7 +239,7 @@ class _TracedRaft(InvariantCheckingRaftMixin):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._shown: tuple[Any, ...] = ()
-        self._steps.register_server_node_name(self, self._node)
+        self._steps.map_server_id_to_node(self, self._node)
 
     def receive(self, message: Message, now_ns: int) -> None:
         self._steps.record_received_message(message)
@@ -276,7 +276,7 @@ class _TracedGossip(InvariantCheckingGossipMixin):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         if self.name == self._traced_name:
-            self._steps.register_member_node_name(self, self._node)
+            self._steps.map_gossip_member_to_node(self, self._node)
 
     def on_datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         if self.name == self._traced_name:

@@ -209,7 +209,7 @@ class StateMachine:
             raise IndexOutOfOrder(index, self.last_applied)
 
 
-class Chunk(NamedTuple):
+class SnapshotRowBatch(NamedTuple):
     """A batch of consecutive rows, decoded from one table of a snapshot."""
 
     table: str
@@ -219,7 +219,7 @@ class Chunk(NamedTuple):
     """The encoded size of the rows."""
 
 
-def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Iterator[Chunk]]:
+def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Iterator[SnapshotRowBatch]]:
     """Return a snapshot's last applied index and a lazy iterator over its chunks.
 
     Each table starts with a chunk that has no rows. The call and the iterator may raise GarbledSnapshot.
@@ -251,12 +251,12 @@ def _read_header(message: memoryview) -> _Header:
 
 def _read_chunks(
     schemas: Sequence[Schema[Any]], header: _Header, messages: Iterator[memoryview], size: int
-) -> Iterator[Chunk]:
+) -> Iterator[SnapshotRowBatch]:
     kinds: dict[str, Any] = {schema.name: types.GenericAlias(list, schema.row) for schema in schemas}
     for table in header.tables:
         if table.name not in kinds:
             raise GarbledSnapshot(f"it has the unknown table {table.name}: {USE_NEWER}")
-        yield Chunk(table.name, table.index, [], 0)
+        yield SnapshotRowBatch(table.name, table.index, [], 0)
         decoder = msgspec.msgpack.Decoder(kinds[table.name])
         missing = table.rows
         while missing > 0:
@@ -270,7 +270,7 @@ def _read_chunks(
             missing -= len(rows)
             if missing < 0:
                 raise GarbledSnapshot(f"it holds more than its {table.rows} {table.name}")
-            yield Chunk(table.name, table.index, rows, len(message))
+            yield SnapshotRowBatch(table.name, table.index, rows, len(message))
     if next(messages, None) is not None:
         raise GarbledSnapshot("data follows the last table")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.checkers.streams import PublisherRecovery, StreamContents
+from splitbrain.checkers.streams import PublisherRecoveryChecker, StreamContentsChecker
 from splitbrain.harness.history import History, Op
 
 
@@ -52,7 +52,7 @@ CRASHED_READ = 8, "read", None, "info", None
     ],
 )
 def test_each_anomaly_has_its_own_name(kinds, operations):
-    verdict = StreamContents().check(history(*operations))
+    verdict = StreamContentsChecker().check(history(*operations))
     assert (verdict.valid, [one.kind for one in verdict.evidence]) == ("invalid", kinds)
 
 
@@ -69,17 +69,18 @@ def test_each_anomaly_has_its_own_name(kinds, operations):
     ],
 )
 def test_a_correct_stream_is_valid(operations):
-    assert StreamContents().check(history(*operations)).valid == "valid"
+    assert StreamContentsChecker().check(history(*operations)).valid == "valid"
 
 
 @pytest.mark.parametrize("operations", [[publish(A, B), read(1, A, last=False)], [unanswered("a"), ABSENT]])
 def test_no_verdict_without_an_acknowledgement_and_a_complete_read(operations):
-    assert StreamContents().check(history(*operations)).valid == "unknown"
+    assert StreamContentsChecker().check(history(*operations)).valid == "unknown"
 
 
 def test_at_least_once_allows_a_duplicate():
     assert (
-        StreamContents(may_duplicate=True).check(history(publish(A), read(1, A, (2, "a")))).valid == "valid"
+        StreamContentsChecker(may_duplicate=True).check(history(publish(A), read(1, A, (2, "a")))).valid
+        == "valid"
     )
 
 
@@ -94,12 +95,12 @@ def test_at_least_once_allows_a_duplicate():
     ],
 )
 def test_consuming_reads_add_up(valid, reads):
-    assert StreamContents(is_consumed=True).check(history(publish(A, B), *reads)).valid == valid
+    assert StreamContentsChecker(is_consumed=True).check(history(publish(A, B), *reads)).valid == valid
 
 
 @pytest.mark.parametrize(("valid", "extra"), [("valid", {}), ("invalid", {"stalled": 12.5})])
 def test_a_stalled_connection_is_a_failure_of_liveness(valid, extra):
-    verdict = PublisherRecovery().check(
+    verdict = PublisherRecoveryChecker().check(
         history((1, "flush", ["a"], "ok", {"acknowledged": [list(A)], **extra}))
     )
     assert (verdict.valid, verdict.outcome) == (valid, "liveness")

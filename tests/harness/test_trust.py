@@ -92,7 +92,10 @@ def assert_refused(capsys, *words, code=65):
 def test_check_imports_nothing_from_a_run_or_its_page(sample, field, ran, capsys):
     stored_run("theirs", sample, **{field: "theirs.adapter:Store"})
     adapter("theirs/adapter.py", ran)
-    write("page.html", f'<script type="text/plain" id="run">{embedded_run.pack(Path("theirs"))}</script>')
+    write(
+        "page.html",
+        f'<script type="text/plain" id="run">{embedded_run.pack_run_files(Path("theirs"))}</script>',
+    )
     if field == "workload" or sample == "register-ba1630d":
         assert "may have arrived with the file" in assert_refused(capsys, "check", "theirs")
     elif (field, sample) != ("nemesis", "replay-d0c180e"):  # format 1 does not say what it asked for
@@ -331,7 +334,7 @@ def interrupted_night(**fields):
         versions={},
         entries=[night.EntryRecord(**entry | fields)],
     )
-    night.create(Path("store"), record).close()
+    night.create_night(Path("store"), record).close()
 
 
 @pytest.mark.parametrize(

@@ -146,7 +146,7 @@ class _LifoCheckResult:
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def find_elements_proving_period_non_empty(self, turn: int) -> list[int]:
+    def find_elements_covering_checked_period(self, turn: int) -> list[int]:
         """Return the fewest elements that together kept the stack non-empty throughout one period.
 
         The LIFO check examines one period in each step, and `turn` is the number of the step. Elements that
@@ -167,7 +167,7 @@ def _build_lifo_violation(box: ContainerHistory, nest: _LifoCheckResult) -> Viol
     """
     elements = box.elements
     chosen = shrink_counterexample_elements(
-        box, nest.find_elements_proving_period_non_empty(nest.stuck), [], _is_certainly_non_linearizable
+        box, nest.find_elements_covering_checked_period(nest.stuck), [], _is_certainly_non_linearizable
     )
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
@@ -219,7 +219,7 @@ def _check_missing_elements(box: ContainerHistory, nest: _LifoCheckResult) -> Vi
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in nest.reason[urgent]})
-    around = [one for turn in turns for one in nest.find_elements_proving_period_non_empty(turn)]
+    around = [one for turn in turns for one in nest.find_elements_covering_checked_period(turn)]
     crashed = box.find_crashed_removals_before(int(nest.deadline[urgent[-1]]) - 1)
     missing = nest.late[urgent].tolist()
     chosen = shrink_counterexample_elements(box, [*around, *missing], crashed, _is_certainly_non_linearizable)

@@ -20,7 +20,7 @@ from typing import Any
 from splitbrain.harness.systems import Options, Promise, System, await_nodes
 from splitbrain.harness.systems.maelstrom import relay
 from splitbrain.harness.systems.maelstrom.client import Client
-from splitbrain.harness.systems.maelstrom.hub import Hub
+from splitbrain.harness.systems.maelstrom.hub import RelayHub
 from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -39,7 +39,7 @@ class Maelstrom(System):
     settings = Settings.__struct_fields__
 
     def __init__(self) -> None:
-        self._hub: Hub | None = None
+        self._hub: RelayHub | None = None
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         try:
@@ -131,9 +131,9 @@ class Maelstrom(System):
     def steps(self) -> Sequence[Mapping[str, Any]]:
         return () if self._hub is None else self._hub.journal.list_message_records()
 
-    def _get_or_create_hub(self, cluster: Cluster, options: Options) -> Hub:
+    def _get_or_create_hub(self, cluster: Cluster, options: Options) -> RelayHub:
         if self._hub is None or self._hub.cluster is not cluster:
-            self._hub = Hub(cluster, Settings.parse(options.extra))
+            self._hub = RelayHub(cluster, Settings.parse(options.extra))
         return self._hub
 
 

@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.history import UNSUPPORTED
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
-from splitbrain.harness.systems.maelstrom.hub import Hub
+from splitbrain.harness.systems.maelstrom.hub import RelayHub
 from splitbrain.harness.systems.maelstrom.relay import summarize_body
 from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 
@@ -18,9 +18,9 @@ _UNNUMBERED = 1_000_000
 
 
 class Client:
-    """A workload's client that sends Maelstrom requests to one node, through the `Hub`."""
+    """A workload's client that sends Maelstrom requests to one node, through the `RelayHub`."""
 
-    def __init__(self, hub: Hub, node: str) -> None:
+    def __init__(self, hub: RelayHub, node: str) -> None:
         self._hub, self._node, self._name = hub, node, next(hub.clients)
 
     async def _request(self, type_: str, returns: tuple[str, Any] | None = None, /, **fields: Any) -> Any:

@@ -19,9 +19,9 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom import relay
 from splitbrain.harness.systems.maelstrom.journal import (
     MessageJournal,
-    MessageNotification,
     Moment,
     RelayClock,
+    RelayMessageReport,
 )
 from splitbrain.harness.systems.maelstrom.services import SERVICES, BuiltInServices
 from splitbrain.harness.systems.maelstrom.settings import Settings
@@ -50,7 +50,7 @@ class _ProcessState:
     clock: RelayClock = field(default_factory=RelayClock)
 
 
-class Hub:
+class RelayHub:
     """The harness's end of the connections to the relays, the processes that wrap each node's program.
 
     It sends the clients' requests, and receives the replies.
@@ -145,7 +145,7 @@ class Hub:
             with closing(writer):
                 while (line := await reader.readline()).endswith(b"\n"):
                     self._handle_relay_report(
-                        node, process, msgspec.convert(json.loads(line), MessageNotification)
+                        node, process, msgspec.convert(json.loads(line), RelayMessageReport)
                     )
         finally:
             process.writer = None
@@ -206,7 +206,7 @@ class Hub:
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
-    def _handle_relay_report(self, node: str, process: _ProcessState, report: MessageNotification) -> None:
+    def _handle_relay_report(self, node: str, process: _ProcessState, report: RelayMessageReport) -> None:
         if report.mistake:
             self.fail_all_requests(f"{node} printed {report.mistake}")
             return

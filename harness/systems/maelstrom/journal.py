@@ -17,7 +17,7 @@ MESSAGES_MAX = 200_000
 """The most messages that are kept. Later ones are only counted."""
 
 
-class MessageNotification(msgspec.Struct):
+class RelayMessageReport(msgspec.Struct):
     """A notification from a node's relay to the hub that the node has sent or received a message.
 
     `to` is the destination of a sent message, and None for a received one.

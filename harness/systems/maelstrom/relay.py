@@ -9,7 +9,7 @@ JSON each. Outside the program every message has an id: `ID SPACE JSON`.
   message has a short TCP connection of its own.
 - The hub (`hub.py`) connects once. It sends the messages of clients and services, and an empty line when the
   program is initialized. Messages of other nodes wait for that line.
-- The relay reports to the hub every message that the program writes or gets (`journal.MessageNotification`).
+- The relay reports to the hub every message that the program writes or gets (`journal.RelayMessageReport`).
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ class Clock:
         """The traced processes, with the number of signals that each may still receive."""
         self._known: set[int] = set()
         """The processes of the last scan. A known process that was detached is not traced again."""
-        os.register_at_fork(after_in_child=self._request_tracing)
+        os.register_at_fork(after_in_child=self._ask_parent_to_trace)
 
     @property
     def is_skewed(self) -> bool:
@@ -128,7 +128,7 @@ class Clock:
 
     # --- Traced processes
 
-    def _request_tracing(self) -> None:
+    def _ask_parent_to_trace(self) -> None:
         """Ask the parent process to trace the calling process, if the clock is skewed.
 
         This runs in each newly forked child.

@@ -143,7 +143,7 @@ class Session:
             return True
         body = memoryview(self._buffer)[_REQUEST.size : length]
         if kind == _INIT:
-            self._respond(unique, lambda: _encode_init(body))
+            self._respond(unique, lambda: _encode_init_response(body))
         elif kind in self._handlers:
             self._respond(unique, lambda: self._handlers[kind](Request(node, uid, gid, body)))
         else:
@@ -181,7 +181,7 @@ class Session:
             os.write(self.device, _ANSWER.pack(_ANSWER.size + len(body), -error, unique) + body)
 
 
-def _encode_init(body: memoryview) -> bytes:
+def _encode_init_response(body: memoryview) -> bytes:
     _, _, read_ahead, able = _INIT_IN.unpack_from(body)
     flags = able & (_BIG_WRITES | _ASYNC_READ | _PARALLEL_DIROPS | _CACHE_LINKS)
     return _INIT_OUT.pack(7, _MINOR, read_ahead, flags, 64, 48, _WRITE_BYTES_MAX, 1, 0, 0, 0)
@@ -190,7 +190,7 @@ def _encode_init(body: memoryview) -> bytes:
 # --- Bodies
 
 
-def is_open_for_writing(request: Request) -> bool:
+def is_request_for_write_access(request: Request) -> bool:
     """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
 

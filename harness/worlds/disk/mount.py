@@ -152,12 +152,12 @@ class Disk:
 
     def _run_thread(self) -> None:
         try:
-            self._serve_requests_and_calls()
+            self._run_fuse_event_loop()
         except BaseException:
             traceback.print_exc()
             os._exit(1)  # processes would hang forever; this way the harness sees a lost node
 
-    def _serve_requests_and_calls(self) -> None:
+    def _run_fuse_event_loop(self) -> None:
         linux.unshare(linux.CLONE_FS)
         os.umask(0)
         left = None
@@ -235,7 +235,7 @@ class Disk:
         return handle_modification
 
     def _handle_open(self, request: Request) -> bytes | DelayedResponse:
-        if self._condition == "read-only" and fuse.is_open_for_writing(request):
+        if self._condition == "read-only" and fuse.is_request_for_write_access(request):
             raise OSError(errno.EROFS, "the disk is read-only")
         return self._filesystem.handlers[fuse.OPEN](request)
 

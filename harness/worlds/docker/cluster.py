@@ -64,8 +64,8 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 class Docker:
     """The `docker` world.
 
-    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstaller`, `HostDependentWorld`,
-    `AdoptingWorld`, `TrafficShapingWorld` and `CleanableWorld`.
+    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstallingWorld`,
+    `HostDependentWorld`, `AdoptingWorld`, `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "docker"

@@ -21,7 +21,7 @@ _WIDTH = 40
 one."""
 
 
-def decode_start_time(noted: bytes) -> str:
+def decode_container_start_time(noted: bytes) -> str:
     """Decode the container's start time from the contents of a `FaultRecordFile`. Return "" if empty."""
     return noted.decode().rstrip()
 
@@ -37,7 +37,7 @@ class FaultRecordFile:
         fcntl.flock(self._file, fcntl.LOCK_EX)
 
     def read(self) -> str:
-        return decode_start_time(os.pread(self._file, 100, 0))
+        return decode_container_start_time(os.pread(self._file, 100, 0))
 
     def write(self, started: str) -> None:
         """Store the container's start time in the file. The write is atomic, and survives a power cut."""

@@ -39,7 +39,7 @@ from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import faults
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.links import netem, reset
-from splitbrain.harness.worlds.links.bridge import Bridge, Port, describe_shaper
+from splitbrain.harness.worlds.links.bridge import Bridge, Port, describe_traffic_shaper
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.links.switch import Switch
 from splitbrain.harness.worlds.node import framing
@@ -60,16 +60,15 @@ def main() -> None:
         case ["disks"]:
             sys.stdout.write(f"{json.dumps(fuse.why_unavailable())}\n")
         case ["probe"]:
-            sys.stdout.write(
-                f"{json.dumps([describe_shaper(), vdso.why_unavailable(), reset.why_unavailable()])}\n"
-            )
+            found = [describe_traffic_shaper(), vdso.why_unavailable(), reset.why_unavailable()]
+            sys.stdout.write(f"{json.dumps(found)}\n")
         case [name]:
             os.makedirs(faults.DIRECTORY)
             LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
             switch = Switch()
             framing.serve(
                 read_network_namespace_id(),
-                lambda control: _serve_and_restore_containers(control, name, switch),
+                lambda control: _serve_then_undo_container_faults(control, name, switch),
             )
         case _:
             switch = Switch()
@@ -99,7 +98,7 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
                 case "shape" if bridge is not None:
                     bridge.shape(request["shapes"])
                 case "expect" if bridge is not None:
-                    bridge.expect_restart(request["node"])
+                    bridge.prepare_for_node_restart(request["node"])
                 case "found" if bridge is not None:
                     bridge.set_ports(
                         request["node"], _find_bridge_ports(request["pid"]) if request["pid"] else []
@@ -147,7 +146,9 @@ def _is_bridge_port(interface: str) -> bool:
     return os.path.exists(f"/sys/class/net/{interface}/brport")
 
 
-def _serve_and_restore_containers(control: socket.socket, name: str, switch: Switch | None = None) -> None:
+def _serve_then_undo_container_faults(
+    control: socket.socket, name: str, switch: Switch | None = None
+) -> None:
     """Handle the harness's requests for a run on existing containers, and clean up when it disconnects.
 
     The cleanup restarts or unpauses those containers, and then removes this process's own container, `name`.

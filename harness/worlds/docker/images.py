@@ -82,7 +82,7 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
     It has no base image. It consists of files from this machine: Python, basic tools and splitbrain.
     """
     try:
-        sources, programs = bundle.list_sources(), bundle.list_runtime_files()
+        sources, programs = bundle.list_splitbrain_source_files(), bundle.list_runtime_files()
         name = f"{_OWN}:{bundle.fingerprint([*programs, *sources])}"
         if not engine.has_image(name):
             loader, libraries = bundle.find_libraries(programs)

@@ -85,7 +85,7 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
         raise
     with archive:
         for file in filter(tarfile.TarInfo.isfile, archive):
-            started = faults.decode_start_time(archive.extractfile(file).read())  # type: ignore[union-attr]
+            started = faults.decode_container_start_time(archive.extractfile(file).read())  # type: ignore[union-attr]
             container = os.path.basename(file.name)
             try:
                 if started and faults.undo_container_fault(engine.api, container, started):

@@ -190,9 +190,9 @@ class ContainerCluster(DiskFaultCluster):
         if self._hub_network != hub.read_network_namespace_id():
             sock = await run_on_thread(self._open_connection_through_hub, self.address(node), port)
         else:
-            sock = dial_guard.ClusterNetworkSocket(socket.AF_INET, socket.SOCK_STREAM)
+            sock = dial_guard.SocketExemptFromDialGuard(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            if isinstance(sock, dial_guard.ClusterNetworkSocket):
+            if isinstance(sock, dial_guard.SocketExemptFromDialGuard):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
             return await loop.create_connection(factory, sock=sock)

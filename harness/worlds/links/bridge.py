@@ -32,7 +32,7 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Link]]]
 """Each shape, as the fields of `worlds.Shape`, and the links that have it."""
 
 
-def describe_shaper() -> str:
+def describe_traffic_shaper() -> str:
     """Return the name of the mechanism that delays and drops packets on this machine.
 
     The result is "netem" if the kernel's netem works. Otherwise it names the fallback, splitbrain's
@@ -116,7 +116,7 @@ class Bridge:
         if self._queues is not None and self._switch is not None:
             self._switch.configure([])
 
-    def expect_restart(self, node: int) -> None:
+    def prepare_for_node_restart(self, node: int) -> None:
         """Prepare for a restart of the node, which gives it new bridge ports.
 
         The new ports are blocked until they are registered with `set_ports`.

@@ -301,7 +301,7 @@ class NetnsCluster(DiskFaultCluster):
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
         (fd,) = await self._send_request_to_hub({"op": "socket"})
-        sock = dial_guard.ClusterNetworkSocket(fileno=fd)
+        sock = dial_guard.SocketExemptFromDialGuard(fileno=fd)
         try:
             sock.setblocking(False)
             await loop.sock_connect(sock, (self.address(node), port))

@@ -115,10 +115,15 @@ def _report_supported_features() -> NoReturn:
     from splitbrain.harness.worlds.clocks import vdso
     from splitbrain.harness.worlds.disk import fuse
     from splitbrain.harness.worlds.links import reset
-    from splitbrain.harness.worlds.links.bridge import describe_shaper
+    from splitbrain.harness.worlds.links.bridge import describe_traffic_shaper
 
     with _suspend_auto_reaping():
-        found = [describe_shaper(), vdso.why_unavailable(), fuse.why_unavailable(), reset.why_unavailable()]
+        found = [
+            describe_traffic_shaper(),
+            vdso.why_unavailable(),
+            fuse.why_unavailable(),
+            reset.why_unavailable(),
+        ]
     print(json.dumps(found))  # noqa: T201
     sys.exit(0)
 
@@ -308,7 +313,7 @@ def _enter_network_namespace(path: str) -> Iterator[None]:
         os.close(there)
 
 
-def _open_bridge(nodes: int) -> Bridge:
+def _install_bridge_rules(nodes: int) -> Bridge:
     # Imported after the nodes were forked, which do not need it.
     from splitbrain.harness.worlds.links.bridge import Bridge, Port
     from splitbrain.harness.worlds.links.nft import NftablesError
@@ -342,7 +347,7 @@ class Hub:
                     raise OSError(*error)
             os.close(ready_read)
         _create_bridge_and_veth_pairs([pid for pid, _ in started], [node["address"] for node in nodes])
-        self.bridge = _open_bridge(len(nodes))
+        self.bridge = _install_bridge_rules(len(nodes))
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
 
     def spawn_client_host(

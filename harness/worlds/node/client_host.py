@@ -129,7 +129,7 @@ class _ClientRegistry:
             try:
                 client = await asyncio.shield(made)
             except BaseException:  # the call was cancelled, or the factory raised
-                made.add_done_callback(partial(_close_cancelled_client, thread))
+                made.add_done_callback(partial(_clean_up_cancelled_client_creation, thread))
                 raise
             self._threads[number] = thread
         self._clients[number] = client
@@ -184,7 +184,7 @@ class _ClientRegistry:
                 thread.stop()
 
 
-def _close_cancelled_client(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
+def _clean_up_cancelled_client_creation(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
     """Clean up after a client's creation was cancelled: stop its thread, and close the client if it
     exists."""
     if not made.cancelled() and made.exception() is None:

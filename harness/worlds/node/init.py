@@ -226,10 +226,14 @@ class _InitProcess:
                 self._limiter.set_limits(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
-                self._call_with_clock(lambda clock: clock.set_skew(skew))
+                self._call_with_skew_controller(lambda clock: clock.set_skew(skew))
             case "time":
                 main = self._find_pid(request["id"])
-                return None if main is None else self._call_with_clock(lambda clock: clock.read_time(main))
+                return (
+                    None
+                    if main is None
+                    else self._call_with_skew_controller(lambda clock: clock.read_time(main))
+                )
             case "reset":
                 return reset.reset(request["peers"], request["spared"])
             case "is paused":
@@ -259,7 +263,7 @@ class _InitProcess:
         states = {state for process, _, state in _list_threads() if process == str(pid)} - {*"tZXD"}
         return states == {"T"} if states else None
 
-    def _call_with_clock(self, do: Callable[[Clock], _Result]) -> _Result:
+    def _call_with_skew_controller(self, do: Callable[[Clock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:

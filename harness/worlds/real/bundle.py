@@ -58,7 +58,7 @@ def find_python_executable() -> str:
     return os.path.realpath(sys.executable)
 
 
-def list_sources(*packages: str) -> list[str]:
+def list_splitbrain_source_files(*packages: str) -> list[str]:
     """Return the source files of the given splitbrain packages. The default is every package that nodes
     need."""
     return sorted(
@@ -97,7 +97,7 @@ def list_runtime_files() -> tuple[str, ...]:
 
 def find_libraries(files: Iterable[str]) -> tuple[str, set[str]]:
     """Return the dynamic loader, and all shared libraries that `files` need."""
-    binaries = [file for file in files if _is_binary(file)]
+    binaries = [file for file in files if _is_elf_file(file)]
     listed = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
     found = set(re.findall(r"^\t(?:\S+ => )?(/\S+) \(0x", listed, re.MULTILINE))
     loader = next((path for path in found if re.match(r"ld[-.]", os.path.basename(path))), None)
@@ -156,7 +156,7 @@ def _list_files(path: str) -> Iterator[str]:
         yield from (os.path.join(directory, name) for name in names)
 
 
-def _is_binary(path: str) -> bool:
+def _is_elf_file(path: str) -> bool:
     with open(path, "rb") as file:
         return file.read(4) == b"\x7fELF"
 

@@ -139,7 +139,7 @@ class RealCluster(ABC):
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
         if not self._probe_ports:
             ports = await asyncio.gather(
-                *(self._hosts[node].request_result({"op": "probe port"}) for node in self.nodes)
+                *(self._hosts[node].send_request_for_result({"op": "probe port"}) for node in self.nodes)
             )
             self._probe_ports = dict(zip(self.nodes, ports, strict=True))
         targets: dict[str, list[tuple[str, int]]] = {}
@@ -156,7 +156,9 @@ class RealCluster(ABC):
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
         request = {"op": "receive probes", "token": token}
-        counts = await asyncio.gather(*(self._hosts[node].request_result(request) for node in self.nodes))
+        counts = await asyncio.gather(
+            *(self._hosts[node].send_request_for_result(request) for node in self.nodes)
+        )
         return {
             (sender, receiver): count
             for receiver, senders in zip(self.nodes, counts, strict=True)

@@ -70,7 +70,7 @@ class Channel:
         received, _ = await self._send_and_await_response(message, fds)
         return received
 
-    async def request_result(self, message: Mapping[str, Any]) -> Any:
+    async def send_request_for_result(self, message: Mapping[str, Any]) -> Any:
         """Send a request, and return the result that the peer responds with.
 
         Raises InjectionError if the peer refuses the request or has disconnected.
@@ -180,9 +180,9 @@ class NodeHandle:
     async def request(self, message: Mapping[str, Any]) -> None:
         await self._channel.request(message)
 
-    async def request_result(self, message: Mapping[str, Any]) -> Any:
+    async def send_request_for_result(self, message: Mapping[str, Any]) -> Any:
         """Send a request to the init, and return its result."""
-        return await self._channel.request_result(message)
+        return await self._channel.send_request_for_result(message)
 
     async def read_clock_offset(self) -> float | None:
         """Return the offset of the wall clock of the node's process, in seconds.
@@ -192,7 +192,7 @@ class NodeHandle:
         if self._main is None:
             return None
         before_ns = time.time_ns()
-        result = await self._channel.request_result({"op": "time", "id": self._main})
+        result = await self._channel.send_request_for_result({"op": "time", "id": self._main})
         after_ns = time.time_ns()
         if result is None:
             return None
@@ -206,14 +206,16 @@ class NodeHandle:
         if self._main is None:
             return None
         try:
-            paused: bool | None = await self._channel.request_result({"op": "is paused", "id": self._main})
+            paused: bool | None = await self._channel.send_request_for_result(
+                {"op": "is paused", "id": self._main}
+            )
         except InjectionError:  # the supervisor of an adopted container does not know this request
             return None
         return paused
 
     async def reset_connections(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Connection]:
         """Reset the node's connections to the addresses `peers` (`links.reset`), and return them."""
-        found: Sequence[Connection] = await self._channel.request_result(
+        found: Sequence[Connection] = await self._channel.send_request_for_result(
             {"op": "reset", "peers": peers, "spared": spared}
         )
         return found

@@ -81,7 +81,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def has_written(self, node: str) -> bool:
         if not self._has_disks:
             return await super().has_written(node)
-        return bool(await self._hosts[node].request_result({"op": "written"}))
+        return bool(await self._hosts[node].send_request_for_result({"op": "written"}))
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
         if not self._has_disks:

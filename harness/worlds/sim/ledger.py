@@ -45,7 +45,7 @@ class WriteReporter(Protocol):
 
 
 @dataclass(slots=True)
-class _ChangeRecord:
+class _TrackedWrite:
     """The information that `WriteTracker` keeps about one write.
 
     It has the number of times that the write was requested, the client operations that requested it, and its
@@ -66,7 +66,7 @@ class WriteTracker:
 
     def __init__(self, on_violation: Callable[[str], None]) -> None:
         self._on_violation = on_violation
-        self._accounts: defaultdict[Hashable, _ChangeRecord] = defaultdict(_ChangeRecord)
+        self._accounts: defaultdict[Hashable, _TrackedWrite] = defaultdict(_TrackedWrite)
 
     def record_request(self, change: Hashable) -> None:
         """Record that a node received a request for the write `change`.
@@ -95,7 +95,7 @@ class WriteTracker:
             account.effects[effect] = description
             self._check_failed_writes_had_no_effect(account)
 
-    def _check_failed_writes_had_no_effect(self, account: _ChangeRecord) -> None:
+    def _check_failed_writes_had_no_effect(self, account: _TrackedWrite) -> None:
         if not account.effects:
             return
         failed = [one.completion for one in account.attempts if one.has_failed and one.completion]

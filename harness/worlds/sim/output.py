@@ -25,7 +25,7 @@ def route_output(loop: SimulatedLoop) -> Iterator[None]:
     sys.stdout, sys.stderr = _RoutedStream(loop, stdout), _RoutedStream(loop, stderr)
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
-    router, outside = _NodeLogHandler(loop), _HarnessFilter(loop)
+    router, outside = _NodeLogHandler(loop), _HarnessOnlyLogFilter(loop)
     for handler in handlers:
         handler.addFilter(outside)
     root.addHandler(router)
@@ -125,7 +125,7 @@ class _NodeLogHandler(logging.Handler):
         return text
 
 
-class _HarnessFilter(logging.Filter):
+class _HarnessOnlyLogFilter(logging.Filter):
     """A logging filter that passes only the harness's records."""
 
     def __init__(self, loop: SimulatedLoop) -> None:

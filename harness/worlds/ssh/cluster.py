@@ -72,8 +72,8 @@ _CLOCK_SECONDS_MAX = 2.0
 class Ssh:
     """The `ssh` world, selected with `--world=ssh --hosts=...`.
 
-    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstaller`, `HostDependentWorld`,
-    `TrafficShapingWorld` and `CleanableWorld`.
+    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstallingWorld`,
+    `HostDependentWorld`, `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "ssh"

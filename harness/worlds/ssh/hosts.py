@@ -239,7 +239,9 @@ class _HostsOptionParser:
             names = (host.name.lower(), candidate.target.destination.lower(), host.hostname)
             namesakes = machines.get(host.endpoint, [])
             is_listed = bastions & {(host.hostname, host.port), *((name, None) for name in names)}
-            if not is_listed and all(_is_in_other_network(host, bastion) for bastion in namesakes):
+            if not is_listed and all(
+                _is_different_machine_from_bastion(host, bastion) for bastion in namesakes
+            ):
                 if namesakes:
                     self._notes.append(
                         f"{host.name} is a node: it has a bastion's address, but another route"
@@ -277,7 +279,7 @@ def _parse_ip_address(name: str) -> IPv4Address | IPv6Address | None:
         return None
 
 
-def _is_in_other_network(host: Host, bastion: Host) -> bool:
+def _is_different_machine_from_bastion(host: Host, bastion: Host) -> bool:
     """Return whether `host` and the jump host `bastion` are different machines despite having the same
     address.
 

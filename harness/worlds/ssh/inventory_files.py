@@ -310,7 +310,7 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
             inventory.notes.append(f"{where}: {quote(key)} is ignored: it is not hosts, children or vars")
         variables = _to_variables(sections.get("vars"), where)
         group.variables |= variables
-        for pattern, values in _to_name_mapping(sections.get("hosts"), f"{where}: hosts").items():
+        for pattern, values in _parse_group_members(sections.get("hosts"), f"{where}: hosts").items():
             if not isinstance(pattern, str):
                 raise SetupError(f"{where}: a host's name is {quote(pattern)}: put it in quotes")
             place = f"{path}: host {quote(pattern)}"
@@ -319,7 +319,7 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
                 entry.variables |= own
                 if (items := items + 1 + len(own)) > _ITEMS_MAX:
                     raise SetupError(f"{where}: more entries than the limit of {_ITEMS_MAX:,}")
-        children = _to_name_mapping(sections.get("children"), f"{where}: children")
+        children = _parse_group_members(sections.get("children"), f"{where}: children")
         left += [(*item, name) for item in reversed(children.items())]
         if (items := items + 1 + len(children) + len(sections) + len(variables)) > _ITEMS_MAX:
             raise SetupError(f"{where}: it contains itself, or more entries than the limit of {_ITEMS_MAX:,}")
@@ -331,7 +331,7 @@ def _to_mapping(value: object, where: str) -> dict[object, object]:
     return value or {}
 
 
-def _to_name_mapping(value: object, where: str) -> dict[object, object]:
+def _parse_group_members(value: object, where: str) -> dict[object, object]:
     """Convert the value of a `hosts:` or `children:` key to a mapping by name.
 
     As in Ansible, a bare string is accepted: "db1" becomes `{"db1": None}`.

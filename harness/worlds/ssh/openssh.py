@@ -169,7 +169,9 @@ class SshHostResolver(ExitStack):
             _check_host_name(value, where)
         make_user_option(host.user, where)
         if host.command is not None:
-            self._record_proxy_command_hosts(settings["proxycommand"][0], host, target.config, where, depth)
+            self._record_bastions_of_proxy_command(
+                settings["proxycommand"][0], host, target.config, where, depth
+            )
         elif (hops := settings.get("proxyjump", ["none"])[0]) != "none":
             host = replace(host, jump=self._resolve_jumps(hops, host, target, where, depth))
         return host
@@ -195,7 +197,7 @@ class SshHostResolver(ExitStack):
         self.jump_hosts.add(host)
         return host
 
-    def _record_proxy_command_hosts(
+    def _record_bastions_of_proxy_command(
         self, command: str, host: Host, config: Path | None, where: str, depth: int
     ) -> None:
         """Find the machines that the ProxyCommand `command` connects through, and record each as a jump host.
@@ -324,7 +326,7 @@ class SshHostResolver(ExitStack):
             if config is not None:
                 text = self._read_config(config)
                 ssh_config.reject_untrusted_match_exec(ssh_config.parse(config, text))
-            elif _is_home_same_as_in_passwd():
+            elif _is_home_variable_unchanged():
                 return ""
             else:  # ssh ignores $HOME when it looks for its configuration
                 text = f'Include "{os.path.expanduser("~/.ssh/config")}" /etc/ssh/ssh_config\n'
@@ -446,7 +448,7 @@ def _is_address(name: str) -> bool:
     return name == "localhost" or bool(re.fullmatch(r"[0-9.]+|.*:.*", name))
 
 
-def _is_home_same_as_in_passwd() -> bool:
+def _is_home_variable_unchanged() -> bool:
     try:
         return os.path.expanduser("~") == pwd.getpwuid(os.getuid()).pw_dir
     except KeyError:

@@ -71,7 +71,11 @@ def make_agent_directory() -> DirectoryToUpload:
 
 def _make_package_directory(package: str) -> DirectoryToUpload:
     root = str(ROOT)
-    files = [path for path in bundle.list_sources(*bundle.TOP_LEVEL, package) if path.endswith(".py")]
+    files = [
+        path
+        for path in bundle.list_splitbrain_source_files(*bundle.TOP_LEVEL, package)
+        if path.endswith(".py")
+    ]
     return _make_directory_from_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 

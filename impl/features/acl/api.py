@@ -362,7 +362,7 @@ async def _logout(exchange: Exchange) -> Response:
     raise RequestFailed("Permission denied: token wasn't created via login", FailureCode.DENIED)
 
 
-def _make_acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _make_route_requiring_acls_enabled(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
     """Return a route that calls the handler `to` if ACLs are enabled, and responds with 401 otherwise."""
 
     async def handle_request(exchange: Exchange) -> Response:
@@ -376,27 +376,35 @@ def _make_acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]
 _ALL = ("GET", "PUT", "DELETE")
 
 ROUTES = {
-    "/v1/acl/bootstrap": _make_acl_route("PUT", to=_bootstrap_acls),
-    "/v1/acl/replication": _make_acl_route("GET", to=_get_replication_status),
-    "/v1/acl/tokens": _make_acl_route("GET", to=_list_tokens),
-    "/v1/acl/token": _make_acl_route("PUT", to=_create_token),
-    "/v1/acl/token/self": _make_acl_route("GET", to=_read_own_token),
-    "/v1/acl/token/": _make_acl_route(*_ALL, to=_handle_token_request),
-    "/v1/acl/policies": _make_acl_route("GET", to=_list_policies),
-    "/v1/acl/policy": _make_acl_route("PUT", to=_create_policy),
-    "/v1/acl/policy/name/": _make_acl_route("GET", to=_read_policy_by_name),
-    "/v1/acl/policy/": _make_acl_route(*_ALL, to=_handle_policy_request),
-    "/v1/acl/roles": _make_acl_route("GET", to=_list_roles),
-    "/v1/acl/role": _make_acl_route("PUT", to=_create_role),
-    "/v1/acl/role/name/": _make_acl_route("GET", to=_read_role_by_name),
-    "/v1/acl/role/": _make_acl_route(*_ALL, to=_handle_role_request),
-    "/v1/acl/auth-methods": _make_acl_route("GET", to=_respond_with_empty_list),
-    "/v1/acl/auth-method": _make_acl_route("PUT", to=_make_unsupported_feature_handler("auth method")),
-    "/v1/acl/auth-method/": _make_acl_route(*_ALL, to=_make_unsupported_feature_handler("auth method")),
-    "/v1/acl/binding-rules": _make_acl_route("GET", to=_respond_with_empty_list),
-    "/v1/acl/binding-rule": _make_acl_route("PUT", to=_make_unsupported_feature_handler("binding rule")),
-    "/v1/acl/binding-rule/": _make_acl_route(*_ALL, to=_make_unsupported_feature_handler("binding rule")),
-    "/v1/agent/token/": _make_acl_route("PUT", to=_set_agent_token),
-    "/v1/acl/login": _make_acl_route("POST", to=_login),
-    "/v1/acl/logout": _make_acl_route("POST", to=_logout),
+    "/v1/acl/bootstrap": _make_route_requiring_acls_enabled("PUT", to=_bootstrap_acls),
+    "/v1/acl/replication": _make_route_requiring_acls_enabled("GET", to=_get_replication_status),
+    "/v1/acl/tokens": _make_route_requiring_acls_enabled("GET", to=_list_tokens),
+    "/v1/acl/token": _make_route_requiring_acls_enabled("PUT", to=_create_token),
+    "/v1/acl/token/self": _make_route_requiring_acls_enabled("GET", to=_read_own_token),
+    "/v1/acl/token/": _make_route_requiring_acls_enabled(*_ALL, to=_handle_token_request),
+    "/v1/acl/policies": _make_route_requiring_acls_enabled("GET", to=_list_policies),
+    "/v1/acl/policy": _make_route_requiring_acls_enabled("PUT", to=_create_policy),
+    "/v1/acl/policy/name/": _make_route_requiring_acls_enabled("GET", to=_read_policy_by_name),
+    "/v1/acl/policy/": _make_route_requiring_acls_enabled(*_ALL, to=_handle_policy_request),
+    "/v1/acl/roles": _make_route_requiring_acls_enabled("GET", to=_list_roles),
+    "/v1/acl/role": _make_route_requiring_acls_enabled("PUT", to=_create_role),
+    "/v1/acl/role/name/": _make_route_requiring_acls_enabled("GET", to=_read_role_by_name),
+    "/v1/acl/role/": _make_route_requiring_acls_enabled(*_ALL, to=_handle_role_request),
+    "/v1/acl/auth-methods": _make_route_requiring_acls_enabled("GET", to=_respond_with_empty_list),
+    "/v1/acl/auth-method": _make_route_requiring_acls_enabled(
+        "PUT", to=_make_unsupported_feature_handler("auth method")
+    ),
+    "/v1/acl/auth-method/": _make_route_requiring_acls_enabled(
+        *_ALL, to=_make_unsupported_feature_handler("auth method")
+    ),
+    "/v1/acl/binding-rules": _make_route_requiring_acls_enabled("GET", to=_respond_with_empty_list),
+    "/v1/acl/binding-rule": _make_route_requiring_acls_enabled(
+        "PUT", to=_make_unsupported_feature_handler("binding rule")
+    ),
+    "/v1/acl/binding-rule/": _make_route_requiring_acls_enabled(
+        *_ALL, to=_make_unsupported_feature_handler("binding rule")
+    ),
+    "/v1/agent/token/": _make_route_requiring_acls_enabled("PUT", to=_set_agent_token),
+    "/v1/acl/login": _make_route_requiring_acls_enabled("POST", to=_login),
+    "/v1/acl/logout": _make_route_requiring_acls_enabled("POST", to=_logout),
 }

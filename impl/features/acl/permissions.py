@@ -310,7 +310,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     events.FireEvent: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
     mesh.PutRootCertificate: _deny_leader_only_command,
     cluster.AssignClusterId: _deny_leader_only_command,
-    cluster.GetCluster: _READS_OPERATOR,
+    cluster.GetClusterSettings: _READS_OPERATOR,
     cluster.ConfigureAutopilot: _WRITES_OPERATOR,
     operator.ListPeers: _READS_OPERATOR,
     operator.GetServerHealth: _READS_OPERATOR,
@@ -323,7 +323,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     **dict.fromkeys((snapshot.TakeSnapshot, snapshot.TakeStaleSnapshot), _WRITES_ACL),
     **dict.fromkeys(
         (
-            snapshot.RestorePreflight,
+            snapshot.CheckRestoreIsAllowed,
             snapshot.StageRestorePart,
             snapshot.DiscardRestoreParts,
             snapshot.Restore,

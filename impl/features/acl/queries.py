@@ -53,10 +53,10 @@ class ResolveToken(Query[ResolvedToken | None], frozen=True, tag="ACL.TokenResol
         token = find_token_by_secret(store, self.secret)
         if self.global_only and token is not None and token.local:
             return store[TOKENS].index, None
-        return store[TOKENS].index, resolve_identity(store, self.secret, self.datacenter)
+        return store[TOKENS].index, resolve_token_by_secret(store, self.secret, self.datacenter)
 
 
-def resolve_identity(store: Store, secret: str, datacenter: str) -> ResolvedToken | None:
+def resolve_token_by_secret(store: Store, secret: str, datacenter: str) -> ResolvedToken | None:
     """Resolve a token's secret to the rules that apply in `datacenter`, or return None if it is unknown."""
     token = find_token_by_secret(store, secret)
     if token is None:

@@ -27,7 +27,7 @@ from splitbrain.impl.features.catalog.queries import (
     ListServices,
     NodeContents,
 )
-from splitbrain.impl.features.cluster import GetCluster as GetAutopilot
+from splitbrain.impl.features.cluster import GetClusterSettings as GetAutopilot
 from splitbrain.impl.features.query import rows as prepared
 from splitbrain.impl.features.query.execution import (
     ExecuteLocalQuery,

@@ -134,7 +134,7 @@ def put_service(store: Store, index: int, new: Service) -> None:
         if new == old:
             return
         if old.name.lower() != new.name.lower():
-            _remove_instance(store, index, old)
+            _remove_service_row(store, index, old)
     created = index if old is None else old.create_index
     store[SERVICES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     store[SERVICE_IDS].put(
@@ -160,7 +160,7 @@ def put_check(store: Store, index: int, new: Check) -> None:
         new = msgspec.structs.replace(new, service_name=of.name, service_tags=of.tags)
     old = get_check(store, new.node, new.id)
     if new.status == CRITICAL:
-        _run_failed_check_hooks(store, index, new)
+        _run_hooks_for_failed_check(store, index, new)
     if old is not None:
         new = msgspec.structs.replace(new, create_index=old.create_index, modify_index=old.modify_index)
         if new == old:
@@ -186,7 +186,7 @@ def _mark_check_changed(store: Store, index: int, changed: Check) -> None:
         _mark_node_changed(store, index, changed.node)
 
 
-def _run_failed_check_hooks(store: Store, index: int, fallen: Check) -> None:
+def _run_hooks_for_failed_check(store: Store, index: int, fallen: Check) -> None:
     for follow in CHECK_FAILED_HOOKS:
         follow(store, index, fallen.node, fallen.id)
 
@@ -198,7 +198,7 @@ def remove_check(store: Store, index: int, node: str, id_: str) -> None:
         store[CHECKS].remove(index, CHECKS.key(old))
         store[CHECK_IDS].remove(index, make_composite_key(node.lower(), id_.lower()))
         _mark_check_changed(store, index, old)
-        _run_failed_check_hooks(store, index, old)
+        _run_hooks_for_failed_check(store, index, old)
 
 
 def remove_service(store: Store, index: int, node: str, id_: str) -> None:
@@ -207,12 +207,12 @@ def remove_service(store: Store, index: int, node: str, id_: str) -> None:
         return
     for one in store[CHECKS].list_rows_with_prefix(make_composite_key(node.lower(), id_.lower(), "")):
         remove_check(store, index, node, one.id)
-    _remove_instance(store, index, old)
+    _remove_service_row(store, index, old)
     store[SERVICE_IDS].remove(index, make_composite_key(node.lower(), id_.lower()))
     _record_last_change_index(store, index, f"node/{node.lower()}")
 
 
-def _remove_instance(store: Store, index: int, old: Service) -> None:
+def _remove_service_row(store: Store, index: int, old: Service) -> None:
     """Delete the row of one service instance, and record for blocking queries that the service changed."""
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))

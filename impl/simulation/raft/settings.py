@@ -115,7 +115,7 @@ Focus = Literal["elections", "commits", "snapshots", "members", "leases"]
 FOCUSES: tuple[Focus, ...] = ("elections", "commits", "snapshots", "members", "leases")
 
 
-def draw_swarm_setting(random: Random, focus: Focus | None = None) -> SimulationParameters:
+def draw_random_parameters(random: Random, focus: Focus | None = None) -> SimulationParameters:
     """Return random run parameters, in which each kind of fault is off, rare or common (swarm testing).
 
     Each kind is drawn independently. `focus` names a part of Raft, such as "elections", and the faults that

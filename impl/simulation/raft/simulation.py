@@ -1,6 +1,6 @@
 """A cluster in virtual time with clients that propose and read, and with faults at random times.
 
-    simulation = Simulation(seed, draw_swarm_setting(Random(seed)))
+    simulation = Simulation(seed, draw_random_parameters(Random(seed)))
     simulation.run(2000 * MILLISECOND_NS)                       checks safety; raises PropertyViolated
     simulation.heal_and_check_liveness(5000 * MILLISECOND_NS)   then checks liveness
 

@@ -9,7 +9,7 @@ from splitbrain.harness.faults.timeline import (
     Fault,
     describe_target,
     find_last_heal_time_ns,
-    has_effect,
+    has_fault_taken_effect,
     list_cluster_conditions,
     list_injected_faults,
 )
@@ -154,7 +154,7 @@ def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing
     ],
 )
 def test_a_fault_that_hit_nobody_is_known_by_its_completion(value: Any, hit: bool) -> None:
-    assert has_effect(value) == hit
+    assert has_fault_taken_effect(value) == hit
 
 
 def test_a_fault_lasts_until_the_stop_of_its_kind_or_the_next_one_in_its_place_or_the_end() -> None:

@@ -163,5 +163,5 @@ def test_enclosing_vectors_may_follow_each_other_and_be_discarded():
 
 @pytest.mark.parametrize("text", ["[" * 300 + "]" * 300, "[" * 100_000, "9" * 5000, "0x" + "f" * 5000])
 def test_a_typed_value_that_is_too_large_is_an_error(text):
-    with pytest.raises(edn.TooLarge):
+    with pytest.raises(edn.EdnLimitExceeded):
         edn.parse_value(text)

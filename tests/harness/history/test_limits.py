@@ -128,7 +128,7 @@ def test_a_bomb_in_a_report_never_reaches_the_disk(capsys, tmp_path, name):
     page = tmp_path / "report.html"
     page.write_text(f'<script type="text/plain" id="run">{packed}</script>')
     with pytest.raises(limits.LimitExceeded):
-        embedded_run.unpack(page, tmp_path)
+        embedded_run.unpack_run_files(page, tmp_path)
     assert os.listdir(tmp_path) == ["report.html"]
     assert cli.main(["check", str(page)]) == cli.BROKEN_INPUT
     assert "the unpacked size exceeds the limit of 256 MB" in capsys.readouterr().err

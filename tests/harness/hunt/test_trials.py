@@ -49,7 +49,7 @@ def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
     for trial in trials:
         typed = parse_options(shlex.split(shlex.join(trial.command))[2:])
         validate.validate_options(typed)
-        assert validate.explain_ineffective_fault_timing_option(typed) is None
+        assert validate.explain_ignored_timing_option(typed) is None
         planned = parse_entry_options(trial, tmp_path)
         assert (
             len({repr(resolve.build_spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)})

@@ -33,7 +33,7 @@ def chromium() -> Iterator[Any]:
 def thousand(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store of a thousand nights, of which only the digests are left."""
     root = tmp_path_factory.mktemp("thousand")
-    with digests.open_locked_digest_file(root) as kept:
+    with digests.open_locked_summary_file(root) as kept:
         kept.add(runs(1000))
     return index.update(root)
 

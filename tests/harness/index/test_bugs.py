@@ -221,7 +221,7 @@ def look(nights_: Nights) -> nights.StoreSnapshot:
 
 
 def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_nights: Nights) -> None:
-    with digests.open_locked_digest_file(six_nights.root) as kept:
+    with digests.open_locked_summary_file(six_nights.root) as kept:
         before = nights.read_store(six_nights.root, kept)
     for folder in six_nights.root.glob("*-*/202603*"):
         six_nights.delete(folder)
@@ -232,12 +232,12 @@ def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_night
 
 
 def test_a_line_that_was_cut_short_is_written_again(six_nights: Nights) -> None:
-    with digests.open_locked_digest_file(six_nights.root) as kept:
+    with digests.open_locked_summary_file(six_nights.root) as kept:
         nights.read_store(six_nights.root, kept)
     file = six_nights.root / digests.FILE
     whole = file.read_bytes()
     file.write_bytes(whole[:-40])
-    with digests.open_locked_digest_file(six_nights.root) as kept:
+    with digests.open_locked_summary_file(six_nights.root) as kept:
         assert len(kept.by_run) == 23
         nights.read_store(six_nights.root, kept)
     assert len(digests.read(six_nights.root)) == 24

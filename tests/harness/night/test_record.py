@@ -40,7 +40,7 @@ sys.stdin.read()
 
 
 def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -> None:
-    keeper = record.create(tmp_path, NIGHT)
+    keeper = record.create_night(tmp_path, NIGHT)
     keeper.close()
     (folder,) = record.list_nights(tmp_path)
     assert folder == keeper.folder
@@ -58,7 +58,7 @@ def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -
 
 
 def test_a_record_that_cannot_be_written_leaves_the_one_before(tmp_path: Path) -> None:
-    keeper = record.create(tmp_path, NIGHT)
+    keeper = record.create_night(tmp_path, NIGHT)
     before = (keeper.folder / "night.json").read_bytes()
     (keeper.folder / f".night.json.{os.getpid()}").mkdir()  # makes the write fail, as a full disk does
     keeper.record.finished = "2026-01-02T06:00:00+0000"

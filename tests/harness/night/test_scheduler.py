@@ -84,7 +84,7 @@ def night(
         versions={},
         entries=[*entries],
     )
-    return list(Scheduler(record.create(root, planned), root, machines).run_entries())
+    return list(Scheduler(record.create_night(root, planned), root, machines).run_entries())
 
 
 def test_what_failed_on_real_processes_is_looked_for_in_the_simulator_next(tmp_path: Path) -> None:

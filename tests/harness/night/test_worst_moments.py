@@ -77,7 +77,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
         on_disk.extend(one.state for one in record.read(folder).entries)
 
     machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=lambda job, output: Slow(job, seen))
-    keeper = record.create(tmp_path, planned(entry()))
+    keeper = record.create_night(tmp_path, planned(entry()))
     night = Scheduler(keeper, tmp_path, machines)
     assert night._start_entries()
     night._stop_workers()
@@ -90,7 +90,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
 
 def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> None:
     options = cli._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
-    keeper = record.create(tmp_path, planned(entry(state="running"), entry("wr")))
+    keeper = record.create_night(tmp_path, planned(entry(state="running"), entry("wr")))
     taken: list[record.RecordWriter] = []
     thread = threading.Thread(
         target=lambda: taken.append(command_line._open_night_to_resume(tmp_path, options))
@@ -122,7 +122,7 @@ def test_what_failed_in_a_night_that_was_killed_comes_first() -> None:
 def test_a_night_of_another_version_is_refused_in_a_sentence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    record.create(tmp_path, planned(entry(options=["--gone=1"]))).close()
+    record.create_night(tmp_path, planned(entry(options=["--gone=1"]))).close()
     assert cli.main(["night", "--resume", f"--store={tmp_path}"]) == 64
     assert "--gone" in capsys.readouterr().err
 
@@ -152,7 +152,7 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
     machines: Any = SimpleNamespace(
         count_slots=lambda: 1, start_worker=lambda job, output: remote(tmp_path, "set-none/x")
     )
-    night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
+    night = Scheduler(record.create_night(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
 
@@ -174,7 +174,7 @@ def test_runs_that_come_back_keep_names_by_which_they_are_found(tmp_path: Path) 
 
 def test_a_damaged_night_does_not_keep_the_next_from_beginning(tmp_path: Path) -> None:
     """(A damaged one says nothing.)"""
-    keeper = record.create(tmp_path, planned(entry()))
+    keeper = record.create_night(tmp_path, planned(entry()))
     keeper.close()
     file = keeper.folder / "night.json"
     file.write_bytes(file.read_bytes().replace(b"memory", b"\xffemory", 1))
@@ -191,7 +191,7 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=start_worker)
-    night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
+    night = Scheduler(record.create_night(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
     (folder,) = record.list_nights(tmp_path)

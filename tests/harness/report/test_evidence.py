@@ -41,7 +41,7 @@ def test_the_operation_that_the_sentence_is_about_is_marked() -> None:
             "operations": ["process 0 wrote 6", "process 1 wrote 7", "process 2 read 6"],
         },
     )
-    drawn = evidence.lay_out(STALE, one)
+    drawn = evidence.lay_out_diagram(STALE, one)
     assert drawn is not None
     assert [(bar.label, bar.culprit) for bar in drawn.bars] == [
         ("write 6", False),
@@ -61,11 +61,11 @@ def test_either_event_names_the_operation() -> None:
 
 def test_events_that_the_history_has_not_are_no_error() -> None:
     assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[-1, 99])) == []
-    assert evidence.lay_out(STALE, Evidence(summary="")) is None
+    assert evidence.lay_out_diagram(STALE, Evidence(summary="")) is None
 
 
 def test_an_unfinished_operation_reaches_to_the_right_edge_and_says_so() -> None:
-    drawn = evidence.lay_out(STALE, Evidence(summary="", operations=[1, 6]))
+    drawn = evidence.lay_out_diagram(STALE, Evidence(summary="", operations=[1, 6]))
     assert drawn is not None
     assert drawn.bars[-1].label == "write 8 (unknown)"
     assert drawn.bars[-1].x + drawn.bars[-1].width == drawn.width - 4
@@ -75,7 +75,7 @@ def test_more_operations_than_a_small_picture_holds_are_counted() -> None:
     rows = [
         (2 * i + half, kind, 0, "write", i) for i in range(60) for half, kind in enumerate(("invoke", "ok"))
     ]
-    drawn = evidence.lay_out(history(*rows), Evidence(summary="", operations=list(range(120))))
+    drawn = evidence.lay_out_diagram(history(*rows), Evidence(summary="", operations=list(range(120))))
     assert drawn is not None
     assert len(drawn.bars) == evidence.OPERATIONS_MAX
     assert drawn.omitted == 20
@@ -97,7 +97,7 @@ def histories(draw: st.DrawFn) -> History:
 
 @given(histories())
 def test_the_picture_keeps_the_order_of_events_and_room_for_the_words(recorded: History) -> None:
-    drawn = evidence.lay_out(recorded, Evidence(summary="", operations=list(range(len(recorded)))))
+    drawn = evidence.lay_out_diagram(recorded, Evidence(summary="", operations=list(range(len(recorded)))))
     assert drawn is not None
     columns = recorded.operations
     x: dict[int, float] = {}
@@ -112,6 +112,6 @@ def test_the_picture_keeps_the_order_of_events_and_room_for_the_words(recorded: 
 
 
 def test_a_short_operation_leaves_room_for_the_label_of_its_row() -> None:
-    drawn = evidence.lay_out(STALE, Evidence(summary="A wrong read.", operations=[5]))
+    drawn = evidence.lay_out_diagram(STALE, Evidence(summary="A wrong read.", operations=[5]))
     assert drawn is not None
     assert drawn.width > len("n3 · process 2") * evidence.CHARACTER_WIDTH > drawn.bars[0].width

@@ -58,7 +58,7 @@ CYCLE: list[dict[str, Any]] = [
 
 
 def test_every_operation_and_every_step_is_drawn() -> None:
-    drawn = linearization.lay_out(None, evidence(picture=QUEUE))
+    drawn = linearization.lay_out_diagram(None, evidence(picture=QUEUE))
     assert drawn is not None
     assert [bar.label for bar in drawn.bars] == [
         "enqueue 5", "enqueue 6 ? (unknown)", "dequeue -> 5", "✕ dequeue -> 5"
@@ -85,7 +85,7 @@ def test_the_pictures_that_checkers_make_are_drawn_from_their_history() -> None:
          for i, (kind, process, f, value) in enumerate(rows)]
     )  # fmt: skip
     made = picture_of(history, MODELS["queue"](), [0, 1, 2], "5 came out twice.")
-    drawn = linearization.lay_out(history, evidence(picture=made))
+    drawn = linearization.lay_out_diagram(history, evidence(picture=made))
     assert drawn is not None
     assert [bar.kind for bar in drawn.bars] == ["ok", "ok", "stuck"]
     assert [row.label for row in drawn.rows] == ["n0 · process 0", "n1 · process 1", "n2 · process 2"]
@@ -103,7 +103,7 @@ def test_of_many_operations_the_nearest_are_drawn_and_steps_keep_their_numbers()
         "states": [f"after {i}" for i in range(count)],
         "stuck": count - 1,
     }
-    drawn = linearization.lay_out(None, evidence(picture=many))
+    drawn = linearization.lay_out_diagram(None, evidence(picture=many))
     assert drawn is not None
     assert len(drawn.bars) == linearization.OPERATIONS_MAX
     assert drawn.omitted == count - linearization.OPERATIONS_MAX
@@ -131,9 +131,9 @@ def test_missing_and_strange_fields_make_a_simpler_picture_never_an_error(
         else:
             parts[part][name] = value
     one = evidence(picture=order, cycle=around)
-    drawn = linearization.lay_out(None, one)
+    drawn = linearization.lay_out_diagram(None, one)
     assert drawn is None or len(drawn.bars) == len(order["operations"])
-    cyclic = cycle.lay_out(None, one)
+    cyclic = cycle.lay_out_diagram(None, one)
     assert cyclic is None or len(cyclic.boxes) == 2
 
 
@@ -144,8 +144,8 @@ def test_evidence_that_carries_neither_has_no_picture() -> None:
         {"picture": {"kind": "other"}, "cycle": "T1"},
     ]
     for details in cases:
-        assert linearization.lay_out(None, evidence(**details)) is None
-        assert cycle.lay_out(None, evidence(**details)) is None
+        assert linearization.lay_out_diagram(None, evidence(**details)) is None
+        assert cycle.lay_out_diagram(None, evidence(**details)) is None
 
 
 def test_a_cycle_names_its_transactions_in_the_order_in_which_they_began() -> None:
@@ -153,7 +153,7 @@ def test_a_cycle_names_its_transactions_in_the_order_in_which_they_began() -> No
         [Op(0, 0, "invoke", 0, "txn"), Op(1, 1, "invoke", 1, "txn"),
          Op(2, 2, "ok", 1, "txn"), Op(3, 3, "ok", 0, "txn")]
     )  # fmt: skip
-    drawn = cycle.lay_out(history, evidence(cycle=CYCLE))
+    drawn = cycle.lay_out_diagram(history, evidence(cycle=CYCLE))
     assert drawn is not None
     assert [(word.name, word.edge, word.following) for word in drawn.words] == [
         ("T1", "rw", "T2"),
@@ -166,7 +166,7 @@ def test_a_cycle_names_its_transactions_in_the_order_in_which_they_began() -> No
 @pytest.mark.parametrize("count", [1, 2, 3, 5, 8, 9, 20, 40, 41])
 def test_boxes_of_a_cycle_lie_apart_and_within_the_picture(count: int) -> None:
     steps = [{"op": at, "text": f"process {at} " + "appended 5 to x, " * (at % 7)} for at in range(count)]
-    drawn = cycle.lay_out(None, evidence(cycle=steps))
+    drawn = cycle.lay_out_diagram(None, evidence(cycle=steps))
     assert drawn is not None
     assert [word.name for word in drawn.words] == [f"T{at}" for at in range(1, count + 1)]
     assert len(drawn.boxes) == len(drawn.arrows) == (count if 2 <= count <= cycle.BOXES_MAX else 0)

@@ -83,7 +83,7 @@ def test_a_newer_run_gets_no_report():
 def test_a_newer_page_is_refused(monkeypatch, capsys):
     with monkeypatch.context() as patch:
         patch.setattr(formats, "EMBEDDED_RUN", formats.EMBEDDED_RUN + 1)
-        packed = embedded_run.pack(Path(RUN))
+        packed = embedded_run.pack_run_files(Path(RUN))
     Path("page.html").write_text(f'<script type="text/plain" id="run">{packed}</script>')
     assert_refused(["check", "page.html"], capsys)
 

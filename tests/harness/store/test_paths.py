@@ -42,7 +42,7 @@ def assert_untouched():
 @pytest.mark.parametrize("name", embedded_run.FILES)
 def test_a_page_embeds_no_linked_file(name, run):
     link(run / name, "mine/notes.json")
-    assert SECRET.encode() not in gzip.decompress(base64.b64decode(embedded_run.pack(run)))
+    assert SECRET.encode() not in gzip.decompress(base64.b64decode(embedded_run.pack_run_files(run)))
 
 
 @pytest.mark.parametrize("name", ["test.json", "verdicts.json", "history.jsonl"])
@@ -125,7 +125,7 @@ def test_a_line_of_the_index_with_a_path_for_a_name_is_damaged(fields, run):
 @pytest.mark.parametrize("name", ["lock", "output/0.txt"])
 def test_a_night_is_not_resumed_through_a_link(name, run, capsys):
     plan = night.PlanRecord(path=None, text="")
-    keeper = night.create(
+    keeper = night.create_night(
         Path("store"), night.NightRecord(started="", plan=plan, budget_seconds=0, versions={}, entries=[])
     )
     keeper.close()
@@ -142,7 +142,7 @@ def test_a_night_names_no_run_outside_its_store(run):
     )
     plan = night.PlanRecord(path=None, text="")
     record = night.NightRecord(started="", plan=plan, budget_seconds=0, versions={}, entries=[entry])
-    keeper = night.create(Path("store"), record)
+    keeper = night.create_night(Path("store"), record)
     keeper.close()
     with pytest.raises(store.StoreError, match="not the name of a run"):
         night.read(keeper.folder)

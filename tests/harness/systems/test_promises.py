@@ -13,7 +13,7 @@ from splitbrain.harness import assembly, registry
 from splitbrain.harness import options as run_options
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import resolve
-from splitbrain.harness.store import DeclaredPropertiesRecord
+from splitbrain.harness.store import AdapterAndWorldPropertiesRecord
 from splitbrain.harness.systems import Exemption, Options, Promise, is_setting
 from splitbrain.harness.test import get_online_checkers
 
@@ -167,7 +167,9 @@ def test_a_record_without_exemptions_opens() -> None:
     stored = """{"promise": {"sentence": "Linearizable", "source": "", "model": null, "staleness": null,
         "given": true, "totally_available": false}, "recovery_bound": 30.0, "fault_seconds": 12.0,
         "membership": null, "replicated": false, "capabilities": []}"""
-    assert msgspec.json.decode(stored, type=DeclaredPropertiesRecord).promise == Promise("Linearizable")
+    assert msgspec.json.decode(stored, type=AdapterAndWorldPropertiesRecord).promise == Promise(
+        "Linearizable"
+    )
 
 
 @pytest.mark.parametrize("workload", ["register", "set"])

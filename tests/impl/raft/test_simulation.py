@@ -27,7 +27,7 @@ from splitbrain.impl.simulation.raft.settings import (
     PowerCut,
     RecordKind,
     SimulationParameters,
-    draw_swarm_setting,
+    draw_random_parameters,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
 from tests.support import campaigns
@@ -44,7 +44,7 @@ def simulate(seed: int, setting: SimulationParameters) -> Simulation:
 
 
 def mixture(seed: int) -> SimulationParameters:
-    return draw_swarm_setting(Random(f"{seed} swarm"))
+    return draw_random_parameters(Random(f"{seed} swarm"))
 
 
 def test_every_promise_holds_under_mixtures_of_faults_and_every_fault_is_met() -> None:

@@ -35,7 +35,7 @@ from splitbrain.impl.server.driver import (
     APPLIED_BYTES_AT_ONCE,
     SNAPSHOT_TURN_NS,
     Driver,
-    time_until_snapshot_turn_ns,
+    compute_snapshot_stagger_delay_ns,
 )
 from splitbrain.impl.state import StateMachine, encode_command
 from splitbrain.impl.storage import DiskFailed, Storage
@@ -499,6 +499,6 @@ def test_servers_take_turns_at_large_snapshots() -> None:
     configuration = Configuration(tuple(Server(name, f"{name}:8300") for name in "abc"))
     for due_ns in range(0, 4 * SNAPSHOT_TURN_NS, SNAPSHOT_TURN_NS // 7):
         first, second, third = sorted(
-            time_until_snapshot_turn_ns(name, configuration, due_ns) for name in "abc"
+            compute_snapshot_stagger_delay_ns(name, configuration, due_ns) for name in "abc"
         )
         assert 0 <= first < SNAPSHOT_TURN_NS == second - first == third - second

@@ -34,7 +34,7 @@ class Mutant:
     def bug(self) -> str:
         """The bug's description, from the docstring of its class."""
         module, _, name = self.name.rpartition(":")
-        return bugs.describe(
+        return bugs.describe_bug(
             getattr(importlib.import_module(module), name) if module else bugs.list_bugs()[name]
         )
 

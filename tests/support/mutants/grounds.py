@@ -48,7 +48,7 @@ from splitbrain.impl.simulation.raft.settings import (
     Moment,
     PowerCut,
     SimulationParameters,
-    draw_swarm_setting,
+    draw_random_parameters,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
 from splitbrain.impl.state import StateMachine, encode_command
@@ -93,8 +93,8 @@ def simulate(
 
 
 def mixed_faults(system: System, seed: int) -> None:
-    """Simulate a random mix of faults, drawn by `draw_swarm_setting`."""
-    simulate(system, seed, draw_swarm_setting(Random(f"{seed} swarm")))
+    """Simulate a random mix of faults, drawn by `draw_random_parameters`."""
+    simulate(system, seed, draw_random_parameters(Random(f"{seed} swarm")))
 
 
 IDLE = ClientLoad(proposal_interval_ns=40 * MILLISECOND_NS, read_interval_ns=50 * MILLISECOND_NS)

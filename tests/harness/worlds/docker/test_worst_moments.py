@@ -106,7 +106,7 @@ def test_adopted_containers_run_again_though_an_answer_is_on_its_way(
     monkeypatch.setattr(hub, "Bridge", Bridge)
     inner.send(json.dumps({"op": "boot", "run": "r", "ports": []}).encode())
     try:
-        hub._serve_and_restore_containers(control, "hub")
+        hub._serve_then_undo_container_faults(control, "hub")
     except (SystemExit, OSError):
         pass
     assert engine.state["Running"]
@@ -130,7 +130,7 @@ def test_adopted_containers_run_again_though_the_rules_are_gone_already(
     inner.send(json.dumps({"op": "boot", "run": "r", "ports": []}).encode())
     inner.shutdown(socket.SHUT_WR)
     try:
-        hub._serve_and_restore_containers(control, "hub")
+        hub._serve_then_undo_container_faults(control, "hub")
     except (SystemExit, NftablesError):
         pass
     assert engine.state["Running"]
