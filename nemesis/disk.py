@@ -1,4 +1,4 @@
-"""`disk` makes disks slow. `broken-disk` makes them fill up, fail or corrupt data."""
+"""`disk` makes disks slow, or stalls them. `broken-disk` makes them fill up, fail or corrupt data."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
+STALLED = "stalled"
+"""The condition of a disk that completes no flush. `disk` has it only if it is named: `disk:stalled`."""
 _PERMANENT = ("rotten", "misdirected")
 """The conditions that a heal does not undo."""
 
@@ -117,14 +119,16 @@ def build_broken_disk_package(
 
 
 def build_slow_disk_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
-    """Return the nemesis and schedule for slow disks."""
+    """Return the nemesis and schedule for slow or stalled disks."""
+    condition, victims = "slow", ["one", "majority", "all"]
+    if STALLED in timing.targets:
+        condition, victims = STALLED, [LEADER, LEADER, "one"]
+        timing = replace(timing, targets=tuple(one for one in timing.targets if one != STALLED))
     return Package(
         name="disk",
-        capabilities=frozenset({"slow disk"}),
+        capabilities=frozenset({f"{condition} disk"}),
         nemesis=DiskNemesis(),
-        generator=schedule_faults(
-            "disk", [["one", "slow"], ["majority", "slow"], ["all", "slow"]], timing, random
-        ),
+        generator=schedule_faults("disk", [[victim, condition] for victim in victims], timing, random),
         final_generator=Operation("stop-disk"),
         marks=(Mark("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
     )

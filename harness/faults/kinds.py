@@ -80,6 +80,7 @@ CRASH_POINT = FaultKind(
     "crash-point", restarts="while it lasts", stop_starts="all", loses_unsynced=True, depends_on_host=True
 )
 DISK = FaultKind("disk", stop_starts="named", victims_known=True, spares_majority=True, depends_on_host=True)
+STALLED_DISK = replace(DISK, victims_known=False, spares_majority=False)
 BROKEN_DISK = FaultKind(
     "disk",
     restarts="while it lasts",
@@ -112,14 +113,14 @@ KINDS: Mapping[str, FaultKind] = {
 def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     """Return the `FaultKind` for a name such as "partition".
 
-    An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow and broken
-    disks have the same name in a history. To tell them apart, pass the `value` with which the start operation
-    completed.
+    An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow, stalled
+    and broken disks have the same name in a history. To tell them apart, pass the `value` with which the
+    start operation completed.
     """
     kind = KINDS.get(name)
     if kind is None:
         return FaultKind(name, degrades_links=True, restarts="while it lasts", loses_unsynced=True)
     if kind is DISK and value is not None:
-        is_slow = isinstance(value, Mapping) and value.get("condition") == "slow"
-        return DISK if is_slow else BROKEN_DISK
+        condition = value.get("condition") if isinstance(value, Mapping) else None
+        return DISK if condition == "slow" else STALLED_DISK if condition == "stalled" else BROKEN_DISK
     return kind

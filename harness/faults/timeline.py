@@ -385,8 +385,7 @@ def compute_next_condition(current: ClusterCondition, completed: Op) -> ClusterC
     nodes = nodes or frozenset()
     restarted = _read_node_names(value, "restarted") or frozenset()
     dead, paused, vague = current.dead - restarted, current.paused - restarted, current.vague
-    if not kind.victims_known:
-        vague = vague | {kind.name} if starts else vague - {kind.name}
+    vague = vague | {kind.name} if starts and not kind.victims_known else vague - {kind.name}
     if starts and kind.kills:
         dead, paused = dead | nodes, paused - nodes
     elif kind.pauses:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from random import Random
 
 from splitbrain.harness.store import FAILED
@@ -11,6 +11,8 @@ from splitbrain.harness.store.night import EntryRecord
 
 WEIGHT_MIN = 0.25
 """A choice that always fails may still hide another bug."""
+UNTRIED_PAIR_BONUS = 0.5
+"""Many bugs need one workload with one fault, so a hunt should cover such pairs before it repeats them."""
 UNTRIED_WEIGHT = 4.0
 """A slow system gets about 20 trials in ten minutes, and independent draws would leave out common faults."""
 
@@ -28,6 +30,7 @@ class TrialStatistics:
         self._wasted: Counter[str] = Counter()
         self._drawn: Counter[str] = Counter()
         self._drawn_kinds: set[str] = set()
+        self._drawn_pairs: set[tuple[str, str]] = set()
         self._has_appeared: dict[str, bool] = {}
         """For each log text at which a trial aimed, whether any such trial saw it."""
         known: set[str] = set()
@@ -36,6 +39,7 @@ class TrialStatistics:
             self._drawn.update([entry.workload, *(entry.nemesis.split(",") if moment else ())])
             kinds = {name.partition(":")[0] for name in entry.nemesis.split(",")}
             self._drawn_kinds |= kinds
+            self._drawn_pairs.update((entry.workload, name) for name in entry.nemesis.split(","))
             for run in entry.trial_runs[:1]:
                 assert run.trial is not None
                 choices = {entry.workload, *kinds}
@@ -68,6 +72,14 @@ class TrialStatistics:
     def compute_fault_weight(self, kind: str) -> float:
         """Return the factor for a fault type's weight: UNTRIED_WEIGHT until a trial has drawn the type."""
         return self.compute_novelty_weight(kind) if kind in self._drawn_kinds else UNTRIED_WEIGHT
+
+    def compute_workload_weight(self, workload: str, faults: Sequence[str]) -> float:
+        """Return the factor for a workload's weight in a trial with these parts of `--nemesis`.
+
+        It grows with the share of `faults` that no trial has combined with the workload.
+        """
+        untried = sum((workload, name) not in self._drawn_pairs for name in faults) / len(faults)
+        return self.compute_novelty_weight(workload) * (1 + UNTRIED_PAIR_BONUS * untried)
 
     def draw_underused_choice(self, weights: Mapping[str, float], random: Random) -> str:
         """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials

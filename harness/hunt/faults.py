@@ -11,6 +11,7 @@ from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
+from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
 
@@ -71,6 +72,7 @@ def draw_faults(
         draw.draw_whole_cluster_kills: 2,
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
         draw.draw_power_cut_on_slow_disk: 2 if has_peers else 16,
+        draw.draw_disk_stalls: 3,
         draw.draw_fault_after_log_event: 2,
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
@@ -140,6 +142,14 @@ class _FaultSampler:
         target = self._random.choice([":all", ":all", ":leader"]) if self._has_peers else ""
         faults = self.draw_timing_for_faults([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
         return replace(faults, needs_loss_detection=True)
+
+    def draw_disk_stalls(self) -> TrialFaults | None:
+        """Draw disks that stall for longer than a failover. Unlike a pause, a stall stops only the threads
+        that flush, so a node's timers go on acting on its old state."""
+        if not self._space.can_stall_disks or not self._has_peers:
+            return None
+        names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]
+        return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[2:])
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
 from splitbrain.harness.execution import find_missing_run_dependency
-from splitbrain.harness.faults.kinds import MAINTENANCE
+from splitbrain.harness.faults.kinds import DISK, MAINTENANCE
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
@@ -47,6 +47,7 @@ class TrialSpace:
     events: Mapping[str, str]
     fault_seconds: float
     """How long the system needs to go on without a node. It scales the trials' times."""
+    can_stall_disks: bool
     left_out: Mapping[str, str]
     """The faults and settings that no trial can have, each with the reason."""
 
@@ -97,6 +98,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         moments=declared.moments,
         events={} if test.options.adopted else declared.events,
         fault_seconds=system.fault_seconds(test.options),
+        can_stall_disks=DISK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         left_out={**test.nemesis.skipped, **left_out},
     )
 

@@ -133,7 +133,7 @@ def _draw_workload(
     ]
     weights = {
         name: space.shares[name]
-        * experience.compute_novelty_weight(name)
+        * experience.compute_workload_weight(name, faults.nemesis.split(","))
         / assembly.find_workload(name).time_limit
         for name in suitable or space.workloads
     }

@@ -64,6 +64,7 @@ CAPABILITIES: Mapping[str, str] = {
     "clock reading": "read the time as a node's process sees it",
     "clock rate": "make a node's monotonic clock and timers run fast or slow",
     "slow disk": "slow a node's disk down",
+    "stalled disk": "hold all flushes of a node's disk",
     "full disk": "fill a node's disk up",
     "failing disk": "make writes to a node's disk fail",
     "read-only disk": "make a node's disk read-only",
@@ -128,7 +129,7 @@ class Exit:
     """Whether the harness lost contact with the node, so that the state of the process is unknown."""
 
 
-DiskCondition = Literal["ordinary", "slow", "full", "failing", "read-only"]
+DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]
 
 CrashStep = Literal["written", "synced", "sent"]
 """The step of persisting a record at which a crash point cuts the power.
@@ -323,7 +324,7 @@ class Cluster(Protocol):
         ...
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
-        """Make the node's disk slow, full, failing or read-only. "ordinary" restores it."""
+        """Make the node's disk slow, stalled, full, failing or read-only. "ordinary" restores it."""
         ...
 
     async def has_written(self, node: str) -> bool:
@@ -504,7 +505,9 @@ class BaseCluster:
         raise make_unsupported_error(self, "clock reading")
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
-        raise make_unsupported_error(self, "slow disk", "full disk", "failing disk", "read-only disk")
+        raise make_unsupported_error(
+            self, "slow disk", "stalled disk", "full disk", "failing disk", "read-only disk"
+        )
 
     async def has_written(self, node: str) -> bool:
         return True

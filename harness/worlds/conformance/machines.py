@@ -286,6 +286,34 @@ async def a_slow_disk_delays_some_fsyncs(probes: Probes) -> None:
     assert longest["n1"] > 2 * longest["n2"]
 
 
+@check("stalled disk")
+async def a_stalled_disk_holds_an_fsync_until_it_is_restored(probes: Probes) -> None:
+    await probes.start("n1", "n2")
+    await probes.ask("n1", "append", "x")
+    await probes.cluster.set_disk("n1", "stalled")
+    flush = asyncio.ensure_future(probes.ask("n1", "sync"))
+    await probes.ask("n2", "append", "x")
+    assert await probes.ask("n2", "sync") is None
+    await asyncio.wait([flush], timeout=0.5)
+    assert not flush.done()
+    await probes.cluster.set_disk("n1", "ordinary")
+    assert await flush is None
+
+
+@check("stalled disk", "kill")
+async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: Probes) -> None:
+    await probes.start("n1")
+    await probes.ask("n1", "append", "x")
+    await probes.cluster.set_disk("n1", "stalled")
+    flush = asyncio.ensure_future(probes.ask("n1", "sync"))
+    await asyncio.wait([flush], timeout=0.2)
+    async with asyncio.timeout(suite.PATIENCE_SECONDS):
+        await probes.cluster.kill("n1")
+    assert not probes.cluster.running("n1")
+    flush.cancel()
+    await asyncio.gather(flush, return_exceptions=True)
+
+
 @check("rotten disk", name="rot_changes_what_is_safe_on_the_disk_and_says_what")
 async def bit_rot_corrupts_synced_data_and_is_reported(probes: Probes) -> None:
     """Check that `rot` corrupts synced data, and returns a description of the damage."""

@@ -219,6 +219,7 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "clock reading": lambda: await_and_discard(cluster.read_clock("n1")),
         "clock rate": lambda: cluster.set_clock("n1", Skew(rate=1.1)),
         "slow disk": lambda: cluster.set_disk("n1", "slow"),
+        "stalled disk": lambda: cluster.set_disk("n1", "stalled"),
         "full disk": lambda: cluster.set_disk("n1", "full"),
         "failing disk": lambda: cluster.set_disk("n1", "failing"),
         "read-only disk": lambda: cluster.set_disk("n1", "read-only"),

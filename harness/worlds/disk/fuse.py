@@ -13,8 +13,10 @@ from __future__ import annotations
 import errno
 import heapq
 import itertools
+import math
 import os
 import struct
+import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -32,9 +34,9 @@ MKNOD, MKDIR, UNLINK, RMDIR, RENAME, LINK = 8, 9, 10, 11, 12, 13
 OPEN, READ, WRITE, STATFS, RELEASE, FSYNC = 14, 15, 16, 17, 18, 20
 OPENDIR, READDIR, RELEASEDIR, FSYNCDIR = 27, 28, 29, 30
 CREATE, FALLOCATE, RENAME2 = 35, 43, 45
-_INIT = 26
-_UNANSWERED = (2, 36, 38, 42)
-"""The requests that get no response: FORGET, INTERRUPT, DESTROY and BATCH_FORGET."""
+_INIT, _INTERRUPT = 26, 36
+_UNANSWERED = (2, 38, 42)
+"""Like INTERRUPT, these requests get no response: FORGET, DESTROY and BATCH_FORGET."""
 
 SET_MODE, SET_UID, SET_GID, SET_SIZE, SET_ATIME, SET_MTIME, SET_ATIME_NOW, SET_MTIME_NOW = (
     *(1 << bit for bit in range(6)),
@@ -100,6 +102,8 @@ class DelayedResponse(NamedTuple):
     """A response to a FUSE request that is sent only after `seconds`, to simulate a slow disk."""
 
     seconds: float
+    """With `math.inf`, the response waits for `Session.release_held_responses`, or until the calling thread
+    gets a signal. Otherwise the kernel could not kill that thread."""
     finish: Callable[[], bytes]
     """The function that completes the request after the delay, and returns the response body."""
 
@@ -120,6 +124,8 @@ class Session:
         self._buffer = bytearray(_REQUEST_BYTES_MAX)
         self._later: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
+        self._held: dict[int, Callable[[], bytes]] = {}
+        """The functions that finish the responses without a due time, by the request's id."""
         self.device = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
         options = f"fd={self.device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions"
         try:
@@ -142,7 +148,10 @@ class Session:
         if kind in _UNANSWERED:
             return True
         body = memoryview(self._buffer)[_REQUEST.size : length]
-        if kind == _INIT:
+        if kind == _INTERRUPT:
+            if (interrupted := int.from_bytes(body[:8], sys.byteorder)) in self._held:
+                self._respond(interrupted, self._held.pop(interrupted))
+        elif kind == _INIT:
             self._respond(unique, lambda: _encode_init_response(body))
         elif kind in self._handlers:
             self._respond(unique, lambda: self._handlers[kind](Request(node, uid, gid, body)))
@@ -165,16 +174,24 @@ class Session:
         first."""
         heapq.heappush(self._later, (time.monotonic() + seconds, next(self._order), do))
 
+    def release_held_responses(self) -> None:
+        """Send the responses that were delayed without a limit."""
+        held, self._held = self._held, {}
+        for unique, finish in held.items():
+            self._respond(unique, finish)
+
     def _respond(self, unique: int, give: Callable[[], bytes | DelayedResponse]) -> None:
         try:
             answer = give()
         except OSError as error:
             self._send(unique, b"", error.errno or errno.EIO)
             return
-        if isinstance(answer, DelayedResponse):
-            self.call_later(answer.seconds, partial(self._respond, unique, answer.finish))
-        else:
+        if not isinstance(answer, DelayedResponse):
             self._send(unique, answer)
+        elif answer.seconds == math.inf:
+            self._held[unique] = answer.finish
+        else:
+            self.call_later(answer.seconds, partial(self._respond, unique, answer.finish))
 
     def _send(self, unique: int, body: bytes, error: int = 0) -> None:
         with suppress(OSError):  # the request was aborted

@@ -6,9 +6,10 @@ Rules
    fsync waits for this machine's real disk.
 2. A power cut aborts all operations in progress, and loses unsynced changes (`unsynced`). That includes
    changes that a slow fsync was about to make durable.
-3. A slow disk delays half of its fsyncs. A full disk accepts a few more bytes and then no write at all, not
-   even an overwrite, like copy-on-write storage (btrfs, ZFS, thin volumes). On a failing disk, every fsync
-   fails. A read-only disk behaves like ext4 after it has remounted itself because of an error.
+3. A slow disk delays half of its fsyncs, and a stalled disk holds all until its condition changes. A full
+   disk accepts a few more bytes and then no write at all, not even an overwrite, like copy-on-write storage
+   (btrfs, ZFS, thin volumes). On a failing disk, every fsync fails. A read-only disk behaves like ext4 after
+   it has remounted itself because of an error.
 4. A crash point cuts the power at one step of the next fsync: before the data is durable, after that, or
    after the process has acknowledged it. The first and the last include a short delay, in which a buggy
    system can acknowledge data too early.
@@ -21,6 +22,7 @@ The file system runs on a thread of the node's init, so it exits with the node, 
 from __future__ import annotations
 
 import errno
+import math
 import os
 import select
 import threading
@@ -113,8 +115,7 @@ class Disk:
         self._call_on_thread(self._make_all_durable)
 
     def set_condition(self, condition: str) -> None:
-        self._room = self._random.randrange(LEFT_BYTES)
-        self._condition = condition
+        self._call_on_thread(lambda: self._change_condition(condition))
 
     def set_crash_point(self, step: CrashStep, cut: Callable[[], None]) -> None:
         """Arrange for a power cut during the next fsync.
@@ -200,6 +201,12 @@ class Disk:
         self._abort_fuse_session()
         self._filesystem.make_all_durable()
 
+    def _change_condition(self, condition: str) -> None:
+        self._room = self._random.randrange(LEFT_BYTES)
+        self._condition = condition
+        if condition != "stalled" and self._session is not None:
+            self._session.release_held_responses()
+
     def _store_crash_point(self, trap: _CrashPoint | None) -> None:
         self._trap = trap
 
@@ -257,6 +264,8 @@ class Disk:
         began, trap, seconds = time.monotonic(), self._trap, 0.0
         if self._condition == "slow" and self._random.random() < 0.5:
             seconds = self._random.uniform(0, SLOW_SECONDS)
+        elif self._condition == "stalled":
+            seconds = math.inf
         if trap is not None and trap.step == "written":
             seconds += UNDER_WAY_SECONDS
 

@@ -13,7 +13,7 @@ from splitbrain.harness.worlds.node.power import POWER_CUT_STEPS
 from splitbrain.harness.worlds.real.cluster import RealCluster
 
 DISK_CAPABILITIES = frozenset(
-    {"power", "slow disk", "full disk", "failing disk", "read-only disk", "flush trap"}
+    {"power", "slow disk", "stalled disk", "full disk", "failing disk", "read-only disk", "flush trap"}
 )
 """The capabilities that a `power.PowerAndDiskFaults` adds."""
 CORRUPTION_CAPABILITIES = frozenset({"rotten disk", "misdirected disk"})

@@ -352,6 +352,8 @@ class SimCluster:
         self._nodes[node].disk.exchange(self._nodes[other].disk)
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
+        if condition == "stalled":
+            raise make_unsupported_error(self, "stalled disk")
         self._nodes[node].disk.condition = condition
 
     async def has_written(self, node: str) -> bool:

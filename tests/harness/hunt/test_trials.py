@@ -2,12 +2,15 @@
 
 import shlex
 import sys
+from dataclasses import replace as replace_field
+from random import Random
 from types import ModuleType
 
 import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness.hunt.experience import TrialStatistics
+from splitbrain.harness.hunt.faults import draw_faults
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import draw_trial
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
@@ -196,6 +199,24 @@ def test_a_short_hunt_leaves_no_common_fault_out():
             entries.append(draw_trial(space, 100 * hunt + number, experience=TrialStatistics(entries)))
         kinds = {name.partition(":")[0] for entry in entries for name in entry.nemesis.split(",")}
         assert {"kill", "partition", "pause"} <= kinds
+
+
+def test_a_workload_is_preferred_for_a_fault_that_it_has_not_met():
+    trial = replace(draw_trial(build_trial_space(SIMULATED), 0), workload="set", nemesis="kill,pause:one")
+    weigh = TrialStatistics([trial]).compute_workload_weight
+    assert weigh("set", ["kill"]) < weigh("set", ["kill", "clock"]) < weigh("lock", ["kill"])
+
+
+def test_disks_stall_only_where_the_world_can_stall_them():
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    assert not space.can_stall_disks
+    able = replace_field(space, can_stall_disks=True)
+    draws = [
+        draw_faults(able, parse_options([], "hunt"), 3, TrialStatistics(), Random(seed))
+        for seed in range(100)
+    ]
+    stalls = [one for one in draws if "disk:stalled" in one.names]
+    assert stalls and all(one.duration >= 0.7 for one in stalls)
 
 
 def test_a_short_hunt_leaves_no_workload_out():
