@@ -25,13 +25,18 @@ class Row:
     trigger: str = ""
     """A regular expression for a part of the failing trial's options. It tells apart bugs of one release that
     have the same symptom. The hunt never sees it."""
+    unless: str = ""
+    """Like `symptom`, for a sign that another bug has caused the symptom."""
 
     def has_trigger(self, options: Sequence[str]) -> bool:
         return re.search(self.trigger, " ".join(options)) is not None
 
     def find_symptom(self, results: Results) -> str | None:
         """Return the evidence of the published symptom, or None if the run lacks it."""
-        return next((line for line in describe_failures(results) if re.match(self.symptom, line)), None)
+        lines = list(describe_failures(results))
+        if self.unless and any(re.match(self.unless, line) for line in lines):
+            return None
+        return next((line for line in lines if re.match(self.symptom, line)), None)
 
 
 def describe_failures(results: Results) -> Iterator[str]:
@@ -45,9 +50,13 @@ def describe_failures(results: Results) -> Iterator[str]:
         yield f"problem/{problem.kind}: {problem.message}"
 
 
-def _row(number: int, title: str, source: str, versions: str, symptom: str, trigger: str = "") -> Row:
+def _row(
+    number: int, title: str, source: str, versions: str, symptom: str, trigger: str = "", *, unless: str = ""
+) -> Row:
     system, affected, fixed = versions.split()
-    return Row(number, title, source, Release(system, affected), Release(system, fixed), symptom, trigger)
+    return Row(
+        number, title, source, Release(system, affected), Release(system, fixed), symptom, trigger, unless
+    )
 
 
 _ETCD = "https://github.com/etcd-io/etcd"
@@ -72,13 +81,14 @@ ROWS = (
     _row(5, "Leases that were kept alive are revoked", f"{_ETCD}/issues/15247",
          "etcd 3.4.23 3.5.15", "leases/early-expiry"),
     _row(6, "The revision decreases after a compaction", f"{_ETCD}/issues/17780",
-         "etcd 3.4.23 3.5.15", "revisions/decreasing-revision"),
+         "etcd 3.4.23 3.5.15", r"revisions/decreasing-revision|replicas/diverged: Key \(revision\)",
+         "kill|power|crash-point"),
     _row(7, "A watcher misses a delete at a compaction", f"{_ETCD}/issues/18089",
          "etcd 3.4.23 3.5.16", "revisions/(missed-event|partial-revision): .*not the delete of"),
     _row(8, "A watch from a future revision gets older events", f"{_ETCD}/issues/20221",
          "etcd 3.5.21 3.5.23", "revisions/unrequested-(event|progress)"),
     _row(9, "A linearizable read is stale", f"{_ETCD}/issues/20418",
-         "etcd 3.4.23 3.5.30", "(linearizable|revisions)/stale-read"),
+         "etcd 3.4.23 3.5.30", "(linearizable|revisions)/stale-read", "pause", unless=_DIVERGED),
     _row(10, "Two conditional writes both succeed", f"{_NATS}/issues/4320",
          "nats 2.9.10 2.9.25", "linearizable/(lost-update|stale-read: [^,]* replaced )"),
     _row(11, "A stream vanishes after kills", f"{_NATS}/issues/6888",
