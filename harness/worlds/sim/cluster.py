@@ -54,6 +54,7 @@ from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
     *("commands", "clients", "users", "clock reading"),
+    "stalled disk",
     *RESOURCE_CAPABILITIES,
     *("jitter", "corruption", "bandwidth", "protocols"),
 }

@@ -121,6 +121,14 @@ def test_while_packets_are_lost_nobody_knows_who_hears_whom() -> None:
     assert list(list_cluster_conditions(lossy)[-1].find_connected_components(NODES)) == []
 
 
+def test_a_stalled_disk_promises_nothing_until_it_is_restored() -> None:
+    stalled = {"nodes": ["n1"], "condition": "stalled"}
+    events = (1, "start-disk", ["one", "stalled"]), (2, "start-disk", stalled)
+    assert not list_cluster_conditions(history(*events))[-1].is_fault_free
+    healed = history(*events, (3, "stop-disk", None), (4, "stop-disk", {"nodes": []}))
+    assert list_cluster_conditions(healed)[-1].is_fault_free
+
+
 def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing() -> None:
     slow = {"nodes": ["n1"], "condition": "slow"}
     full = {"nodes": ["n1"], "condition": "full"}

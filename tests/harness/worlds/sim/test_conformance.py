@@ -25,7 +25,8 @@ def test_it_conforms(check: conformance.Check, tmp_path: Path) -> None:
 
 def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
     of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *RESOURCE_CAPABILITIES}
-    assert CAPABILITIES.keys() - Sim.capabilities == {"commands", "clients", "users"} | of_kernels
+    of_processes = {"commands", "clients", "users", "stalled disk"}  # a stall stops only some threads
+    assert CAPABILITIES.keys() - Sim.capabilities == of_processes | of_kernels
 
 
 # --- What a world could do wrong
