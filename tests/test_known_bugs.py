@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass, replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -43,6 +44,13 @@ def test_every_row_names_a_system_and_has_valid_patterns():
 def test_only_a_violation_of_the_published_kind_is_the_symptom():
     assert ROW.find_symptom(LOST) == "set-full/lost: 7 is gone"
     assert [ROW.find_symptom(one) for one in (STALE, outcome("allowed"), UNKNOWN)] == [None] * 3
+
+
+def test_a_symptom_that_another_bug_explains_does_not_count():
+    both = outcome("invalid")
+    both.verdicts += STALE.verdicts
+    row = replace(ROW, unless="set-full/stale")
+    assert (row.find_symptom(LOST), row.find_symptom(both)) == ("set-full/lost: 7 is gone", None)
 
 
 @pytest.mark.parametrize(
@@ -109,3 +117,11 @@ def test_a_row_is_found_only_if_its_fixed_version_passes(tmp_path):
         3,
     )
     assert list(results.format_table(tmp_path, [real, unfixed]))[-1] == "Found: 1 of 2."
+
+
+def test_a_repeat_uses_the_names_of_settings_that_its_release_accepts(monkeypatch, tmp_path):
+    space = SimpleNamespace(settings={"backend-bbolt-freelist-type": ["map"]})
+    monkeypatch.setattr(hunts, "build_trial_space", lambda options: space)
+    hunt = hunts.Hunt(Release("etcd", "3.5.15"), tmp_path, "1h")
+    options = ["--setting=experimental-backend-bbolt-freelist-type=map", "--setting=pre-vote=true"]
+    assert hunt._rename_settings(options) == ["--setting=backend-bbolt-freelist-type=map", options[1]]

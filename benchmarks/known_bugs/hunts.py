@@ -14,7 +14,8 @@ from pathlib import Path
 from benchmarks.known_bugs.releases import Release
 from benchmarks.known_bugs.results import Failure, Result
 from benchmarks.known_bugs.rows import Row
-from splitbrain.harness import store
+from splitbrain.harness import registry, store
+from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import get_option_value, parse_options
@@ -77,7 +78,7 @@ class Hunt:
         The copies are planned as the trials of a new hunt, so they share the machine as the original did.
         Raises HuntError.
         """
-        given = parse_options([*self._release.options, *options])
+        given = parse_options([*self._release.options, *self._rename_settings(options)])
         entry = plan.build_entry(given, get_option_value(given, "workload"), get_option_value(given, "seed"))
         record = night.NightRecord(
             started=store.format_current_time(),
@@ -106,6 +107,20 @@ class Hunt:
             raise HuntError(
                 f"the repeats on {self._release} ended early, with exit code {process.returncode}"
             )
+
+    def _rename_settings(self, options: Sequence[str]) -> Sequence[str]:
+        """Give each setting in `options` the name, among its aliases, that this release accepts."""
+        declared = getattr(registry.create_system(self._release.system), "search_space", None)
+        renamed = [one for one in declared.settings if one.aliases] if declared else []
+        if not renamed or not any(word.startswith("--setting=") for word in options):
+            return options
+        accepted = build_trial_space([*self._release.options, "--world=netns"]).settings
+        for setting in renamed:
+            names = [setting.name, *setting.aliases]
+            for new in accepted.keys() & names:
+                old = f"^--setting=(?:{'|'.join(map(re.escape, names))})="
+                options = [re.sub(old, f"--setting={new}=", word) for word in options]
+        return options
 
     @contextmanager
     def _start(self, stdout: int | None = None) -> Iterator[subprocess.Popen[bytes]]:
