@@ -253,7 +253,7 @@ class Faults:
     ) -> list[tuple[str, Sequence[str]]]:
         """Return each group of nodes with a label that names its datacenters.
 
-        Return an empty list if some datacenter's nodes are not all in one group.
+        Return an empty list unless every group consists of whole datacenters.
         """
         found: list[tuple[str, Sequence[str]]] = []
         for group in groups:

@@ -25,7 +25,7 @@ completion records exactly what was done:
 | `stop-upgrade`      | `None`                        | `{"nodes": [...]}`: downgraded                    |
 | `start-processor`, `-memory`, `-descriptors` | `"leader"`, ... | `{"nodes": [...], ...}`: limited   |
 | `stop-disk`, and of these three | `None`            | `{"nodes": [...]}`: had exited, and are restarted |
-| `stop-network`, `-clock`, `-membership`, `-maintenance` | `None` | `{}`                                 |
+| `stop-network`, `-clock`, `-membership`, `-maintenance` | `None` | `{}`, or what was done meanwhile     |
 
 Completions can have further fields:
 

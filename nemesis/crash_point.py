@@ -201,7 +201,8 @@ def build_crash_point_package(
 ) -> Package:
     """Return the nemesis and schedule for crash points: power cuts at one step of writing a record.
 
-    The schedule draws from every step and, if `able` has the capability "crash point", every kind of record.
+    Each fault draws a step from `STEPS`. If `able` has the capability "crash point", it also draws a type of
+    record from `RECORDS`. Otherwise any fsync triggers it.
     """
     specifications = [
         [target, step, record]

@@ -114,7 +114,7 @@ def _reject_writes_of_initial_values(transactions: Transactions, held: NDArray[n
         event = transactions.get_last_event_index(transactions.find_owning_transaction(micro))
         name = transactions.keys[transactions.key[micro]]
         why = (
-            f"{transactions.decode_original_value(micro)} is written to key {name}, "
+            f"{transactions.decode_value_as_recorded(micro)} is written to key {name}, "
             "which held it at first: every value must "
             "be written once, so that a read identifies its write"
         )

@@ -226,7 +226,7 @@ class ListAppendExplainer:
                     f"{other} read {one}'s {value} in {key}",
                     key,
                     value,
-                    self.transactions.decode_original_list(micro),
+                    self.transactions.decode_list_as_recorded(micro),
                 )
         raise AssertionError("a wr edge follows from a read")
 
@@ -239,7 +239,7 @@ class ListAppendExplainer:
                 position = history.orders.position[micro]
                 if position < 0 or position >= history.prefix[read]:
                     key, value = self._decode_key(micro), self._decode_value(micro)
-                    saw = self.transactions.decode_original_list(read)
+                    saw = self.transactions.decode_list_as_recorded(read)
                     why = f"{one} read {key} = {format_transaction_value(saw)}, without {other}'s {value}"
                     return EdgeExplanation(why, key, saw, value)
         raise AssertionError("an rw edge follows from a read and an append")

@@ -558,7 +558,7 @@ class RwRegisterExplainer:
         return self.transactions.keys[self.transactions.key[micro]]
 
     def _decode_value(self, micro: int) -> Any:
-        return self.transactions.decode_original_value(micro)
+        return self.transactions.decode_value_as_recorded(micro)
 
 
 # Earlier names.

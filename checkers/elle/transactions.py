@@ -119,12 +119,12 @@ class Transactions:
             return None
         return self.atoms[value - ATOM] if value >= ATOM else value
 
-    def decode_original_value(self, micro: int) -> Any:
+    def decode_value_as_recorded(self, micro: int) -> Any:
         """Return the value that a micro-operation read or wrote, as it appears in the history."""
         value, first = int(self.value[micro]), self.initial.get(int(self.key[micro]), NIL)
         return self.decode_value(first if value == NIL else NIL if value == first else value)
 
-    def decode_original_list(self, micro: int) -> list[Any]:
+    def decode_list_as_recorded(self, micro: int) -> list[Any]:
         """Return the list that a micro-operation read, as it appears in the history."""
         elements = self.elements[self.low[micro] : self.high[micro]].tolist()
         first = self.lists.get(int(self.key[micro]), ())
@@ -138,9 +138,9 @@ class Transactions:
         3]]."""
         found: list[list[Any]] = []
         for at in range(int(self.begin[transaction]), int(self.begin[transaction + 1])):
-            value: Any = self.decode_original_value(at)
+            value: Any = self.decode_value_as_recorded(at)
             if self.low[at] >= 0:
-                value = self.decode_original_list(at)
+                value = self.decode_list_as_recorded(at)
             elif self.kind[at] == READ and self.outcome[transaction] != OK:
                 value = None
             found.append([NAMES[self.kind[at]], self.keys[self.key[at]], value])
@@ -153,8 +153,8 @@ class Transactions:
 
     # Earlier names.
     of_micro = find_owning_transaction
-    told = decode_original_value
-    told_list = decode_original_list
+    told = decode_value_as_recorded
+    told_list = decode_list_as_recorded
     broken = build_error
     name = decode_value
     take = select

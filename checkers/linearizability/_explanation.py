@@ -140,10 +140,9 @@ class ZoneExplainer:
     def _find_reads_that_order_appends(self, shown: Sequence[int]) -> list[int]:
         """Return the extra reads that are needed to show where each append in `shown` took effect.
 
-        A string append is checked as a compare-and-set from the old string to the new one. Its own call does
-        not name the old string, so the evidence needs a read of the new string, or of a longer one. If
-        several appends added the same text, the last read of an earlier string is included too, to show which
-        append it was. The result is [] for a register that does not hold appended strings.
+        An append records only its suffix, so the evidence needs a read that includes the suffix. If another
+        append added the same text, the last read from before the append is included too, to tell the two
+        apart. The result is [] for a register that does not hold appended strings.
         """
         if self.texts is None:
             return []
@@ -468,7 +467,7 @@ class ZoneExplainer:
 
 
 def build_misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evidence:
-    """Build the evidence for an appended string that was read at two different positions."""
+    """Build the evidence for an appended string that was read at more positions than it was written."""
     one, other = found.reads
     piece = describe.format_value_shortened(
         history.ops[int(history.operations.invoke[found.makers[0]])].value

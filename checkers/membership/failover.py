@@ -166,8 +166,8 @@ class _FailoverCheck:
                         found_ns = answered.time
 
     def _have_been_connected(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
-        """Return whether both datacenters were running and connected throughout the `acquainted` seconds
-        before `at_ns`."""
+        """Return whether both datacenters had a majority of servers up, and no cut link, during the last
+        `self.checker.acquainted` seconds before `at_ns`."""
         since_ns = at_ns - self.checker.acquainted * 1e9
         for condition in self.membership.known:
             if condition.begin_ns <= at_ns and condition.end_ns >= since_ns:

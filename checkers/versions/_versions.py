@@ -72,6 +72,7 @@ class VersionHistory:
 
     @property
     def horizon(self) -> int:
+        """The number of events in the history. As an event's position, it means that it never happened."""
         return self.registers.horizon
 
     @property
