@@ -27,7 +27,8 @@ _POLL_SECONDS = 0.1
 class RecoveryPhase:
     """The phase of a run that waits for the cluster to serve clients again after faults.
 
-    It does not wait for the nodes in `left_out`, which are kept down on purpose.
+    It does not wait for the nodes in `left_out`, which are kept down on purpose. It does wait for a node that
+    has crashed, because the other nodes may need that time to catch up before the final reads.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class RecoveryPhase:
 
         Recovery needs three things: every node with a client has served a request, the task `settling` has
         finished, and the workload's `recovery_seconds` have passed. If that takes longer than the system's
-        `recovery_bound`, add a problem to the run. A hunt's trial does not wait for a node that has crashed.
+        `recovery_bound`, add a problem to the run.
         """
         test = self.test
         healed = self.driver.now()
@@ -85,12 +86,6 @@ class RecoveryPhase:
             answered[event.node] = event.time
             if event.type == "ok" and event.node is not None:
                 silent.discard(event.node)
-            if self._has_trial_crashed():
-                # Nothing restarts the node, so waiting for the bound would only cost the hunt its budget.
-                has_failed_over = event.time >= healed + gen.nanoseconds(
-                    test.system.fault_seconds(test.options)
-                )
-                return has_failed_over or not any(map(self.cluster.running, silent))
             if silent or not settling.done():
                 return False
             return event.time >= max(earliest, max(free, settling.result()) + lasting)
@@ -99,7 +94,7 @@ class RecoveryPhase:
         bound = test.system.recovery_bound(test.options) + test.operation_timeout
         deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
 
-        def has_cluster_recovered_after_probe(event: Op) -> bool:
+        def has_recovered_after_probe(event: Op) -> bool:
             system = test.system
             if (
                 event.node
@@ -116,9 +111,7 @@ class RecoveryPhase:
             paced = gen.stagger(
                 1 / test.rate, gen.on_threads(self._make_filter_for_threads_on_nodes(silent), one)
             )
-            await self.driver.run_generator(
-                paced, deadline=deadline, stop_when=has_cluster_recovered_after_probe
-            )
+            await self.driver.run_generator(paced, deadline=deadline, stop_when=has_recovered_after_probe)
 
         quiet = (
             test.script is None
@@ -142,8 +135,6 @@ class RecoveryPhase:
                 await self.driver.idle_until(deadline)
         if left is None or self.problems.is_fatal():
             return None
-        if self._has_trial_crashed():
-            return gen.clients(left)
         if (
             unasked
             and script is None
@@ -178,14 +169,8 @@ class RecoveryPhase:
         has_timed_out = self.driver.now() >= deadline and not self.problems.has_kind("interrupted")
         if self.crowding is None or not has_timed_out:
             return False
-        return not self._has_trial_crashed() and self.crowding.should_extend_timeout()
-
-    def _has_trial_crashed(self) -> bool:
-        """Return whether a node has exited unexpectedly and is still down. Always False outside a hunt."""
-        return self.crowding is not None and any(
-            not one.expected and one.node not in self.left_out and not self.cluster.running(one.node)
-            for one in self.cluster.exits
-        )
+        has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
+        return not has_crashed and self.crowding.should_extend_timeout()
 
     def _add_recovery_problem(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9

@@ -63,26 +63,3 @@ def test_a_late_recovery_does_not_excuse_a_later_failure_to_recover():
     test = build_test(build_test_record(parse_options(["--world=memory", "--system=memory"]), "set", "none"))
     problems = [Problem("crowded", CROWDED), Problem("recovery", "no operation succeeded on n1")]
     assert _check_trial_history(test, History([]), problems, CpuLoadMonitor()).outcome == "no liveness"
-
-
-def test_a_trial_does_not_wait_for_a_node_that_has_crashed(tmp_path, monkeypatch):
-    class Store(Memory):
-        def recovery_bound(self, options):
-            return 30.0
-
-        async def settled(self, cluster, options):
-            if cluster.running("n1"):
-                cluster.crash("n1", "exit status 1")
-            return False
-
-    module = ModuleType("crashing_store")
-    module.Store = Store
-    monkeypatch.setitem(sys.modules, "crashing_store", module)
-    words = ["--world=memory", "--system=crashing_store:Store", "--time-limit=0.2", "--nodes=3"]
-    entry = plan.build_entry(parse_options(words), "set", 1)
-    trial = TrialContext(known_causes=[], events={})
-    EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=0, trial=trial), lambda entry: None).run()
-    [run] = entry.runs
-    assert run.outcome == "crashed"
-    assert LATE not in run.trial.symptoms
-    assert History.read(tmp_path / run.folder / "history.jsonl").time.max() < 30e9
