@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from random import Random
 
-from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.kinds import STALLED_DISK, get_fault_kind
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
@@ -18,6 +18,7 @@ from splitbrain.nemesis.composition import (
     compose,
     describe_missing_capabilities,
 )
+from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
 from splitbrain.nemesis.swarm import build_swarm_package
@@ -68,11 +69,16 @@ def build_package(
     in_part: dict[str, str] = {}
     together = nodes >= _ENOUGH_NODES or not timing.fault_seconds
     factories = _list_factories_in_heal_order(targets, known, from_record)
+
+    def can_cost_majority(name: str) -> bool:
+        kind = STALLED_DISK if STALLED in targets[name] else get_fault_kind(name)
+        return not (kind.spares_majority or kind.operator_action)
+
     taking_turns = [
         name
         for name, factory in factories.items()
         if not together
-        and not (get_fault_kind(name).spares_majority or get_fault_kind(name).operator_action)
+        and can_cost_majority(name)
         and factory(nodes, timing, Random(0), capabilities).capabilities <= capabilities
     ]
     for name, factory in factories.items():

@@ -145,7 +145,7 @@ class _FaultSampler:
 
     def draw_disk_stalls(self) -> TrialFaults | None:
         """Draw disks that stall for longer than a failover. Unlike a pause, a stall stops only the threads
-        that flush, so a node's timers go on acting on its old state."""
+        that use the disk, so a node's timers go on acting on its old state."""
         if not self._space.can_stall_disks or not self._has_peers:
             return None
         names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]

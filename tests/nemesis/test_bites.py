@@ -140,6 +140,7 @@ def test_power_goes_while_disks_are_slow_though_two_kinds_that_stop_nodes_take_t
 
     assert overlap("power,disk") > 0.5
     assert overlap("power,partition") == 0
+    assert overlap("power,disk:stalled") == 0
 
 
 @pytest.mark.parametrize("name", ["kill", "broken-disk", "memory"])
