@@ -170,12 +170,12 @@ class RabbitMQ(System):
             "RABBITMQ_CONFIG_FILE": f"{home}/rabbitmq.conf",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{home}/enabled_plugins",
             "RABBITMQ_MNESIA_BASE": f"{home}/data",
-            # Never synced, so it is kept off the faulty disk (docs/found/rabbitmq-power-cut.md).
-            "RABBITMQ_FEATURE_FLAGS_FILE": f"{home}/feature_flags",
             "RABBITMQ_LOGS": "-",
             "RABBITMQ_LOG_BASE": home,
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-setcookie {COOKIE} {_SMALL_MACHINE}",
         }
+        if get_setting(options, "feature_flags") == "protected":  # see docs/found/rabbitmq-power-cut.md
+            environment["RABBITMQ_FEATURE_FLAGS_FILE"] = f"{home}/feature_flags"
         if uses_khepri(options, version) and parse_major_minor_version(version) == (4, 1):
             environment["RABBITMQ_FEATURE_FLAGS"] = "+khepri_db"  # spares the migration that 4.0 needs
         await cluster.start(node, ["sh", "-c", START, "sh", *program], environment)

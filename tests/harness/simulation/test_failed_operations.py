@@ -85,7 +85,7 @@ def test_an_event_whose_response_is_lost_has_an_unknown_outcome(monkeypatch):
         "info"
     }
 
-    monkeypatch.setattr(FireEvent, "has_effect", False)  # so a client agent resends it
+    monkeypatch.setattr(FireEvent, "has_side_effects", False)  # so a client agent resends it
     resent = simulate(scenario)
     assert resent.failure == FOUND
     assert re.search(r'`fire "e6"` .* on n2 .*No known Consul servers.*n1 delivered', resent.results.summary)
