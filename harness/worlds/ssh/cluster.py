@@ -342,8 +342,15 @@ class SshCluster(DiskFaultCluster):
                     [upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.watchdog", order
                 )
 
-            options = {"timeout": watchdog.SILENT_SECONDS} if again else {}
-            return program.start(remote, make_launch_plan, self._tell, **options)
+            upload_and_start = functools.partial(program.start, remote, make_launch_plan, self._tell)
+            if again:
+                return upload_and_start(watchdog.SILENT_SECONDS)
+            try:
+                return upload_and_start()
+            except ConnectionLost:
+                if not reported:  # a host that has never answered is an error at once
+                    raise
+                return program.retry_on_connection_loss(remote, upload_and_start)
 
         def connect_to_watchdog(again: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
             relay = start_watchdog_program(again)

@@ -102,14 +102,14 @@ def test_a_run_keeps_its_host_while_it_has_no_connection(
     opened(body, behind(proxies[:1], tmp_path), ["n1"])
 
 
-def test_the_agent_goes_over_in_the_second_attempt(
-    lab: Lab, proxies: list[Proxy], opened: Callable[..., None], tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("package", ["harness", "impl"])
+def test_an_interrupted_upload_is_repeated(lab, proxies, opened, tmp_path, monkeypatch, package):
+    monkeypatch.setattr("splitbrain.harness.worlds.ssh.program._REPORTED_BYTES", 0)
     lab.on("web1", "rm -rf /var/cache/splitbrain")
     made, told = behind(proxies[:1], tmp_path), []
 
     def tell(line: str) -> None:
-        if "MB go there" in line:
+        if f"MB go there: {package}" in line:
             told.append(line)
             if len(told) == 1:
                 proxies[0].cut()
