@@ -260,8 +260,11 @@ class _InitProcess:
         # CPU throttling and the clock's tracer also stop and continue the process.
         if self.next_tick_ms is not None or (self._clock is not None and self._clock.is_skewed):
             return None
+        # A thread that has left an uninterruptible wait runs in the kernel until it notices the stop.
+        if pid is not None and _is_signal_pending(pid, signal.SIGSTOP):
+            return True
         states = {state for process, _, state in _list_threads() if process == str(pid)} - {*"tZXD"}
-        return states == {"T"} if states else None
+        return "T" in states if states else None
 
     def _call_with_skew_controller(self, do: Callable[[Clock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
@@ -456,6 +459,15 @@ def _await_thread_states(what: str, done: Callable[[str], bool]) -> None:
             names = ", ".join(f"{thread} (state {state})" for thread, state in waiting)
             raise Refused(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
         time.sleep(0.0002)
+
+
+def _is_signal_pending(pid: int, signum: int) -> bool:
+    """Return whether the signal was sent to the process, and no thread has received it yet."""
+    try:
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return bool(int(status.rpartition(b"\nShdPnd:")[2].split()[0], 16) >> (signum - 1) & 1)
 
 
 def _list_threads() -> Iterator[tuple[str, str, str]]:
