@@ -102,6 +102,7 @@ class _FaultSampler:
         self._experience = experience
         self._random = random
         self._has_peers = has_peers
+        self._has_leader = has_peers and space.has_leader
         self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
         self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates_nodes]
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
@@ -122,7 +123,7 @@ class _FaultSampler:
         if not self._isolating:
             return None
         [kind] = self._draw_fault_kinds(self._isolating, 1)
-        sequence = self._random.choice([name for name in SEQUENCES if self._has_peers or name != SUCCESSIVE])
+        sequence = self._random.choice([name for name in SEQUENCES if self._has_leader or name != SUCCESSIVE])
         names = [f"{kind}:{sequence}", *self._draw_maintenance_operations()]
         if self._random.random() < _COMPANION_CHANCE:
             # A second kind that takes nodes out would seldom leave a majority.
@@ -139,7 +140,11 @@ class _FaultSampler:
         """Draw brief power cuts beside slow disks, which widen the window between a write and its fsync."""
         if not {POWER.name, DISK.name} <= set(self._kinds):
             return None
-        target = self._random.choice([":all", ":all", ":leader"]) if self._has_peers else ""
+        target = (
+            self._random.choice([":all", ":all", ":leader" if self._has_leader else ":one"])
+            if self._has_peers
+            else ""
+        )
         faults = self.draw_timing_for_faults([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
         return replace(faults, needs_loss_detection=True)
 
@@ -149,6 +154,7 @@ class _FaultSampler:
         if not self._space.can_stall_disks or not self._has_peers:
             return None
         names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]
+        names += [] if self._has_leader else [f"{DISK.name}:one"]
         return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[2:])
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
@@ -178,7 +184,11 @@ class _FaultSampler:
 
     def draw_fault_after_log_event(self) -> TrialFaults | None:
         """Draw a fault that hits the node which has just logged an event, such as the end of a catch-up."""
-        seen = [event for event in self._space.events if event in self._experience.trials_by_event]
+        seen = [
+            event
+            for event, line in self._space.events.items()
+            if event in self._experience.trials_by_event and not self._experience.is_never_logged(line)
+        ]
         if not seen or not self._isolating:
             return None
         event = self._random.choice(seen)
@@ -186,13 +196,16 @@ class _FaultSampler:
             self._shuffle_entries(self._experience.trials_by_event[event]),
             key=lambda one: len(_list_operator_actions(one)),
         )
-        [kind] = self._draw_fault_kinds(self._isolating, 1)
         moment = self._add_random_delay(LOG + self._space.events[event])
         if actions := _list_operator_actions(model):
+            [kind] = self._draw_fault_kinds(self._isolating, 1)
             return replace(
                 self.draw_timing_for_faults([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model
             )
-        # A node that comes back may be what logs the event, so the next fault has to be waiting by then.
+        # A node that comes back may be what logs the event. So the faults are of the model's kinds, and the
+        # next one has to be waiting by then.
+        causes = [kind for kind in self._isolating if kind in model.nemesis.replace(":", ",").split(",")]
+        [kind] = self._draw_fault_kinds(causes or self._isolating, 1)
         duration = (get_option_value(parse_options(model.options), "fault-duration") or 0.0) / (
             self._space.fault_seconds or 1.0
         )
@@ -200,7 +213,7 @@ class _FaultSampler:
         return TrialFaults([f"{kind}:{ROLLING}"], duration, duration / 20, moment, model)
 
     def draw_faults_at_election(self) -> TrialFaults | None:
-        if not self._isolating or not self._has_peers:
+        if not self._isolating or not self._has_leader:
             return None
         names = [
             self._add_random_target(kind)
@@ -244,7 +257,7 @@ class _FaultSampler:
         if kind == MEMBERSHIP.name:
             return kind + (self._random.choice(_CHANGES) if self._has_peers else ":restart")
         if get_fault_kind(kind).isolates_nodes and self._has_peers:
-            return kind + self._random.choice(["", "", ":leader", ":one"])
+            return kind + self._random.choice(["", "", ":leader" if self._has_leader else "", ":one"])
         return kind
 
     def _add_random_delay(self, moment: str) -> str:

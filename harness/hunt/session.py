@@ -10,6 +10,7 @@ from pathlib import Path
 
 from splitbrain.harness import index, store
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
+from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import trials
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.space import TrialSpace
@@ -56,6 +57,8 @@ def run_hunt(
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.compute_remaining_seconds())
         say(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
+        if missing := [name for name in space.left_out if name in KINDS]:
+            say(f"No trial can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
             if scheduler.compute_remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:

@@ -48,6 +48,8 @@ class TrialSpace:
     fault_seconds: float
     """How long the system needs to go on without a node. It scales the trials' times."""
     can_stall_disks: bool
+    has_leader: bool
+    """Whether the adapter can name a leader at which to aim."""
     left_out: Mapping[str, str]
     """The faults and settings that no trial can have, each with the reason."""
 
@@ -99,6 +101,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         events={} if test.options.adopted else declared.events,
         fault_seconds=system.fault_seconds(test.options),
         can_stall_disks=DISK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
+        has_leader=type(system).leader is not System.leader,
         left_out={**test.nemesis.skipped, **left_out},
     )
 

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
+from splitbrain.harness.options import SIMULATED_WORLD
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
-from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
+from splitbrain.harness.store.night import RERUNS, EntryRecord, NightRecord, TrialRecord
 
 _NOT_COUNTED = ("stopped by Ctrl-C", "the night's time budget ran out")
 """The reasons for which a trial without a verdict is not counted, because they say nothing of the test."""
@@ -55,6 +56,8 @@ class FailureGroup:
             if reruns
             else "It was not rerun."
         )
+        if 0 < reruns < RERUNS and self.example.world != SIMULATED_WORLD:
+            repeats += " The hunt ended before further reruns."
         return f"In {_pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}. {repeats}"
 
 
@@ -121,6 +124,14 @@ class HuntSummary:
                 yield heading, "; ".join(names)
 
 
+def describe_left_out(reasons: Mapping[str, str]) -> list[str]:
+    """Return "names (reason)" for each distinct reason in `reasons`, which maps names to reasons."""
+    return [
+        f"{', '.join(name for name in reasons if reasons[name] == why)} ({why})"
+        for why in dict.fromkeys(reasons.values())
+    ]
+
+
 def summarize(record: NightRecord) -> HuntSummary:
     """Summarize the record of a hunt."""
     hunt = record.hunt
@@ -154,7 +165,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         "Drawn, but never took effect": sorted({*expected, *tried["moment"]} - happened),
         "Never happened": [event for event in hunt.events if event not in happened],
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
-        "Left out": [f"{name} ({why})" for name, why in hunt.left_out.items()],
+        "Left out": describe_left_out(hunt.left_out),
     }
     return HuntSummary(
         record.spent_seconds,

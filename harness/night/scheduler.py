@@ -174,7 +174,11 @@ class Scheduler:
             if free < self._get_required_disk_bytes(entry) * (len(self._workers) + 1):
                 if self._workers:
                     break
-                raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
+                needed = self._get_required_disk_bytes(entry) >> 20
+                raise StoreError(
+                    f"{self._root}: only {free >> 20} MB are free ({needed} MB needed), too few for "
+                    "another run"
+                )
             entry.state = "running"
             self._save_after_entry_change(entry)
             output = self._writer.folder / "output" / f"{number}.txt"

@@ -44,16 +44,13 @@ from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import Results, TestRecord, night
-from splitbrain.harness.store.night import EntryRecord, RunRecord
+from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord
 
 SHRINK_SECONDS = 300.0
 """The time limit for shrinking a failure. Other entries are waiting."""
 
 _UPDATE_SECONDS = 2.0
 """How often a sweep reports its progress."""
-
-RERUNS = 3
-"""How often a failed trial is rerun. In the simulator once is enough, because a seed determines the run."""
 
 
 class TrialContext(msgspec.Struct, kw_only=True):

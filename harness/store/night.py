@@ -48,6 +48,9 @@ NOT_VALID_BEFORE = "not valid when it was last done"
 
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
+RERUNS = 3
+"""How often a failed trial is rerun. In the simulator once is enough, because a seed determines the run."""
+
 _HUNTS = "hunts"
 _EARLIER_NIGHTS_MAX = 30
 """How many earlier nights influence the order of the next one."""

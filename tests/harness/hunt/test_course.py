@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import re
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.index.hunt import describe_left_out, summarize
 from splitbrain.harness.night.work import EntryRunner, Job
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import RunRecord, TrialRecord
@@ -107,6 +108,12 @@ def test_a_frequent_symptom_hides_no_other(script, tmp_path, capsys):
     [cause] = summarize(last(tmp_path)).failures
     assert list(cause.others) == ["Gap", "Panic"]
     assert "  also, in 1 run: Gap (store/run/" in capsys.readouterr().out
+
+
+def test_what_is_left_out_is_announced_first_and_grouped_by_reason(capsys):
+    main([*HUNT, "--trials=1"])
+    assert re.match(r"No trial can have .*power", capsys.readouterr().out.splitlines()[1])
+    assert describe_left_out({"a": "x", "b": "y", "c": "x"}) == ["a, c (x)", "b (y)"]
 
 
 def test_a_fault_that_never_took_effect_is_listed(capsys):

@@ -16,7 +16,7 @@ from splitbrain.harness.hunt.trials import draw_trial
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import get_option_value, parse_options, resolve, validate
 from splitbrain.harness.store.night import RunRecord, TrialRecord
-from splitbrain.harness.systems import Exemption, Promise
+from splitbrain.harness.systems import Exemption, Promise, System
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
@@ -217,6 +217,25 @@ def test_disks_stall_only_where_the_world_can_stall_them():
     ]
     stalls = [one for one in draws if "disk:stalled" in one.names]
     assert stalls and all(one.duration >= 0.7 for one in stalls)
+
+
+def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
+    declare(leader=System.leader)
+    space = build_trial_space([*OWN, "--workload=set"])
+    drawn = " ".join(word for seed in range(60) for word in draw_trial(space, seed).command)
+    assert "rolling" in drawn
+    assert not any(word in drawn for word in (":leader", ":successive", "election"))
+
+
+def test_an_event_is_provoked_by_the_faults_that_preceded_it(declare):
+    declare(search_space=SearchSpace(events={"replay": "replayed"}))
+    space = build_trial_space([*OWN, "--workload=set"])
+    model = judged(replace(draw_trial(space, 0), nemesis="kill:one"), events=["replay"])
+    drawn = [draw_trial(space, seed, "some", TrialStatistics([model])) for seed in range(100)]
+    aimed = [trial for trial in drawn if moment_of(trial).endswith(":replayed")]
+    assert {trial.nemesis for trial in aimed} == {"kill:rolling"}
+    in_vain = TrialStatistics([model, judged(aimed[0])])
+    assert not any("replayed" in moment_of(draw_trial(space, seed, "some", in_vain)) for seed in range(100))
 
 
 def test_a_short_hunt_leaves_no_workload_out():
