@@ -15,7 +15,7 @@ SEARCH_SPACE = SearchSpace(
         Setting("leave_on_terminate", ("true",)),
     ),
     events={
-        "a server saved a snapshot": "snapshot at index",
-        "a server installed the leader's snapshot": "a snapshot is restored at index",
+        "a server saved a snapshot": "raft: snapshot at index",
+        "a server installed the leader's snapshot": "restoring a snapshot at index",
     },
 )

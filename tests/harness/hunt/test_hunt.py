@@ -90,3 +90,14 @@ def test_a_hunt_on_etcd(tmp_path):
     assert summary.conclusive_trial_count > summary.outcomes.total() / 2
     assert summary.faults.total() >= 20
     assert "a member saved a snapshot" not in summary.gaps["Never happened"]
+
+
+def test_proconsul_logs_every_event_of_its_search_space(tmp_path):
+    small = [
+        f"--setting=raft_{one}"
+        for one in ("snapshot_threshold=10", "snapshot_interval=1s", "trailing_logs=0")
+    ]
+    faults = ["--nemesis=partition:one", "--interval=12", "--fault-duration=9", "--time-limit=27"]
+    trial = ["--world=sim", "--workload=set", "--nodes=3", "--rate=20", "--moment=", *small, *faults]
+    assert main(["hunt", *trial, "--trials=1", "--seed=1"]) == 0
+    assert not summarize(last(tmp_path)).gaps.get("Never happened")
