@@ -39,12 +39,14 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("lock-is-not-free",)
 
 _Ints = NDArray[np.int64]
 
@@ -125,6 +127,7 @@ class Locks:
                 "fencing": self.fencing,
                 "lease seconds": self.lease_seconds,
                 "places": self.places,
+                **list_excuses(evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

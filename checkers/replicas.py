@@ -4,12 +4,13 @@ Verifies
     that the copies were equal in values and versions at some moment after the system had recovered and its
     clients had stopped. Copies that still differ after the system's recovery bound count as diverged.
 Does not verify
-    that the copies are right: nodes that all lose a write still agree. Nor the copies during the run.
+    that the copies are right: nodes that all lose a write still agree. Nor the copies during the run. If a
+    node has crashed or never served again, a copy may merely lag, and the run reports that problem instead.
 Algorithm and source
     The run compares the copies (`harness/run/replicas.py`) and records only the differences, which this
     checker reads. TigerBeetle's simulator compares its replicas' storage in the same way (src/simulator.zig).
 Complexity
-    O(nemesis operations + differences).
+    O(operations + differences).
 
 The comparison is the completion of `compare-copies`: `{"nodes": [...], "keys": 1204, "waited": 0.0,
 "silent": {node: why}, "differing": 3, "differences": {key: {node: [value, version]}}}`.
@@ -20,10 +21,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import combinations
 from typing import Any
 
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM
+from splitbrain.harness.faults.timeline import is_fault
 from splitbrain.harness.history import COMPARE, History
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 
 _EVIDENCE_MAX = 5
 
@@ -70,7 +74,12 @@ class Replicas:
                     )
                     for key, copies in list(value["differences"].items())[:_EVIDENCE_MAX]
                 ],
-                details={**details, "keys that differ": differing, "differences": value["differences"]},
+                details={
+                    **details,
+                    "keys that differ": differing,
+                    "differences": value["differences"],
+                    **_list_excuses_for_lag(history, value),
+                },
             )
         if silent or not nodes:
             reasons = "; ".join(f"{node}: {why}" for node, why in silent.items())
@@ -89,6 +98,29 @@ class Replicas:
             else f"In each of {value['datacenters']} datacenters all nodes ended with the same keys.",
             details=details,
         )
+
+
+def _list_excuses_for_lag(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the entry for `Verdict.details` that names the problems which would explain the differences.
+
+    A replica cannot catch up while its leader or its quorum is down, or while it is itself stuck.
+    """
+    if any(_has_version_with_two_values(copies) for copies in comparison["differences"].values()):
+        return {}
+    faults = [begun.index for begun, _ in history.nemesis if is_fault(begun.f)]
+    later = history.ops[max(faults, default=0) :]
+    stuck = {op.node for op in later if op.type == "invoke"} - {op.node for op in later if op.type == "ok"}
+    if not stuck.isdisjoint(comparison["nodes"]):
+        return {EXCUSED_BY: list(NEEDS_QUORUM)}
+    return {EXCUSED_BY: ["crash"]} if comparison.get("silent") else {}
+
+
+def _has_version_with_two_values(copies: Mapping[str, Any]) -> bool:
+    """Return whether two nodes hold different values at the same version, which lag cannot explain."""
+    return any(
+        version and version == other_version and value != other_value
+        for (value, version), (other_value, other_version) in combinations(copies.values(), 2)
+    )
 
 
 def _describe_difference(key: str, nodes: Sequence[str], copies: Mapping[str, Any]) -> str:

@@ -19,6 +19,10 @@ import msgspec
 
 Validity = Literal["valid", "allowed", "unknown", "invalid"]
 
+EXCUSED_BY = "excused by"
+"""The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
+prove nothing."""
+
 _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid": 3}
 
 

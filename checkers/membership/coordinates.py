@@ -28,11 +28,13 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from splitbrain.checkers._common.quantiles import compute_quantiles
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, list_excuses
 from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("coordinates",)
 LEAST_SECONDS = 1e-6
 """The floor for measured round-trip times. It is the zero threshold of Serf's coordinates."""
 
@@ -79,13 +81,14 @@ class Coordinates:
             if limit is not None and found[q] > limit
         ]
         worst_first = sorted(judged, key=lambda one: -one.relative_error)[:EVIDENCE_MAX]
+        evidence = [_build_wrong_estimate_evidence(one) for one in worst_first] if beyond else []
         error = f"{found['0.5']:.3g} in the median, {found['0.95']:.3g} p95"
         summary = f"{len(judged)} estimates: relative error {error}"
         return Verdict(
             checker=self.name,
             valid="invalid" if beyond else "valid",
             summary=(f"Coordinates are off: {', '.join(beyond)}" if beyond else summary) + f"; {bound}.",
-            evidence=[_build_wrong_estimate_evidence(one) for one in worst_first] if beyond else [],
+            evidence=evidence,
             details={
                 "estimates": len(judged),
                 "left out near faults": len(pairs) - len(judged),
@@ -93,6 +96,7 @@ class Coordinates:
                 "bound of the median": self.median,
                 "bound of the 95th percentile": self.p95,
                 "settle seconds": self.settle,
+                **list_excuses(evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "formula": self.formula,
             },
         )

@@ -35,6 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
     find_registered_instances,
@@ -45,6 +46,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("missing", "stale", "dead")
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,7 @@ class Discovery:
                 ),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "seconds bound": self.bound,
+                **list_excuses(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

@@ -37,6 +37,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
     find_registered_instances,
@@ -47,6 +48,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("away", "missing", "gone")
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +125,7 @@ class Failover:
                 "judged after the loss of a datacenter": check.after_a_loss,
                 "seconds without the service": round(check.without, 3),
                 "seconds bound": self.bound,
+                **list_excuses(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

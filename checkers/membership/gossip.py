@@ -40,6 +40,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, list_excuses
 from splitbrain.checkers.membership._membership import (
     SEEN_ALIVE,
     GracefulLeave,
@@ -52,6 +53,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("accuracy", "completeness", "agreement", "leaving")
 
 
 @dataclass(frozen=True, slots=True)
@@ -319,6 +321,7 @@ class Gossip:
                 "violations": len(found.evidence),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in found.evidence)),
                 "doubts": doubts,
+                **list_excuses(found.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "detect seconds bound": self.detect,
                 "converge seconds bound": self.converge,
                 "converged seconds": converged,

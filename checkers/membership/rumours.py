@@ -35,11 +35,13 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, list_excuses
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("late", "lost")
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +107,7 @@ class UserEvents:
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "spread seconds bound": self.spread,
                 "formula": self.formula,
+                **list_excuses(check.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
             },
         )
 

@@ -42,6 +42,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import (
     build_operation_version_columns,
@@ -58,6 +59,7 @@ from splitbrain.harness.history import FAIL, INFO, OK, History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
+_TIMED_KINDS = ("overdue", "missed-wake-up", "late-wake-up")
 JITTER = 1 / 16
 
 
@@ -116,7 +118,13 @@ class Watch:
             valid=worst(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
-            details={**figures, "violations": len(evidence), "wake bound": self.wake, "settle": self.settle},
+            details={
+                **figures,
+                "violations": len(evidence),
+                "wake bound": self.wake,
+                "settle": self.settle,
+                **list_excuses(evidence, _TIMED_KINDS, NEEDS_QUORUM),
+            },
         )
 
     def _build_unknown_verdict(self, summary: str) -> Verdict:

@@ -22,7 +22,12 @@ from splitbrain.harness.execution.inspection import keep_cluster_running_for_ins
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
+from splitbrain.harness.run.checking import (
+    decide_outcome,
+    judge,
+    withdraw_if_excused,
+    write_results_and_report,
+)
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.problems import Problem
@@ -113,18 +118,19 @@ def _check_trial_history(
     test: Test, history: History, problems: Sequence[Problem], crowding: CpuLoadMonitor | None
 ) -> Results:
     """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
-    is_overbooked = crowding is not None and crowding.is_overbooked
-    has_never_recovered = any(problem.kind == "recovery" for problem in problems) and not is_overbooked
+    has_never_recovered = any(problem.kind == "recovery" for problem in problems)
     if has_never_recovered:  # a late recovery in another phase does not excuse that
         problems = [problem for problem in problems if problem.kind != "crowded"]
     results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
-    if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated():
+    if has_never_recovered or crowding is None or not crowding.was_saturated():
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
-    if not has_never_recovered:
-        results.problems.append(ProblemRecord(kind="crowded", message=CROWDED))
+    crowded = ProblemRecord(kind="crowded", message=CROWDED)
+    verdicts = [withdraw_if_excused(verdict, [crowded]) for verdict in results.verdicts]
+    if results.outcome == "no liveness" or verdicts != results.verdicts:
+        results.verdicts, results.problems = verdicts, [*results.problems, crowded]
         results.outcome, results.summary = decide_outcome(
-            results.verdicts, results.problems, test.nemesis.safety_only
+            verdicts, results.problems, test.nemesis.safety_only
         )
     return results
 

@@ -68,8 +68,6 @@ class AdaptiveLocalPool:
         )
 
     def start_worker(self, job: Job, output: Path) -> LocalWorkerProcess:
-        if job.trial is not None:
-            job.trial.is_overbooked = self._is_fixed and self._least > self._cores
         self._workers.append(self._spawn_process(job, output))
         self._last_start = load.sample_cpu_counters().seconds
         return self._workers[-1]

@@ -62,8 +62,6 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """`HuntRecord.events`."""
     night: str = ""
     """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
-    is_overbooked: bool = False
-    """See `CpuLoadMonitor`."""
 
 
 class Job(msgspec.Struct, kw_only=True):
@@ -145,7 +143,7 @@ class EntryRunner:
         world = resolve.build_world(self._options)
         crowding = None
         if self._trial is not None and entry.world != SIMULATED_WORLD:
-            crowding = CpuLoadMonitor(is_overbooked=self._trial.is_overbooked)
+            crowding = CpuLoadMonitor()
         try:
             directory, results = execute(
                 test_record,

@@ -7,6 +7,8 @@ Rules
    fault that was not injected, a system that did not recover, an unknown result.
 3. A run with any problem other than an interruption is not `valid`. Faults that no system has to survive
    excuse only a system that does not serve. A promise that could not be checked stays unknown.
+4. A time bound holds in a healthy cluster. If a problem shows that the cluster was not healthy, a verdict
+   that rests only on such a bound is `unknown`, and the problem decides the outcome.
 """
 
 from __future__ import annotations
@@ -17,12 +19,14 @@ import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
+import msgspec
+
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.test import Checker
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
 CHECK_TIMEOUT = 120.0
 """Seconds that one checker may take."""
@@ -56,6 +60,12 @@ WEIGHT: Sequence[Outcome] = (
 _EXCUSED = ("crash", "recovery", "no-success")
 """The problems that are ignored under faults that no system has to survive."""
 
+_EXCUSE_REASONS = {
+    "crash": "a node had crashed",
+    "recovery": "the system had not recovered",
+    "crowded": "the processors were saturated",
+}
+
 
 def judge(
     history: History,
@@ -68,7 +78,7 @@ def judge(
     Set `safety_only` if the faults were so severe that the system need not recover. Then only safety
     violations and errors of the harness affect the outcome.
     """
-    verdicts = [check(checker, history, CHECK_TIMEOUT) for checker in checkers]
+    verdicts = [withdraw_if_excused(check(one, history, CHECK_TIMEOUT), problems) for one in checkers]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
     counts = _count_outcomes(history)
     return Results(
@@ -80,6 +90,16 @@ def judge(
         counts=counts,
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
     )
+
+
+def withdraw_if_excused(verdict: Verdict, problems: Sequence[Problem | ProblemRecord]) -> Verdict:
+    """Return the verdict, or an `unknown` one with the same evidence if a problem explains its violations."""
+    excuses = verdict.details.get(EXCUSED_BY, ()) if verdict.valid == "invalid" else ()
+    for kind, reason in _EXCUSE_REASONS.items():
+        if kind in excuses and any(problem.kind == kind for problem in problems):
+            summary = f"This proves nothing, because {reason}: {verdict.summary}"
+            return msgspec.structs.replace(verdict, valid="unknown", outcome="liveness", summary=summary)
+    return verdict
 
 
 def decide_outcome(

@@ -6,9 +6,8 @@ Rules
 -----
 1. If the processors were saturated during a wait for the system, the wait is repeated.
 2. A system that recovers only then has no verdict on its liveness: the run gets a `crowded` problem.
-3. A system that does not recover in any of the waits has failed. Other trials end meanwhile, and the hunt
-   refills a saturated machine only to one trial for each core, so the load is not the hunt's. With more
-   `--jobs` than cores it may be, and then the run has no verdict.
+3. A system that does not recover has failed only if the processors were not saturated during the last wait.
+   One large cluster can saturate a small machine by itself.
 4. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
 """
 
@@ -27,19 +26,15 @@ class CpuLoadMonitor:
     """A monitor of CPU load during one run. It tells whether a timeout may be due to an overloaded
     machine."""
 
-    def __init__(self, *, is_overbooked: bool = False) -> None:
-        """Start measuring the CPU load.
-
-        Set `is_overbooked` if the run is part of a hunt that allows more simultaneous runs than there are
-        cores.
-        """
-        self.is_overbooked = is_overbooked
+    def __init__(self) -> None:
+        self.was_last_wait_saturated = False
         self._first = self._sample = load.sample_cpu_counters()
         self._has_saturated_wait = False
         self._waits_left = EXTRA_WAITS
 
     def start_measuring_load(self) -> None:
         self._sample, self._waits_left = load.sample_cpu_counters(), EXTRA_WAITS
+        self.was_last_wait_saturated = False
 
     def should_extend_timeout(self) -> bool:
         """Return whether to keep waiting after a timeout, because the CPUs were saturated during the wait.
@@ -47,7 +42,7 @@ class CpuLoadMonitor:
         Only the first EXTRA_WAITS timeouts of a run can be extended.
         """
         earlier, self._sample = self._sample, load.sample_cpu_counters()
-        is_saturated = _is_saturated(earlier, self._sample)
+        is_saturated = self.was_last_wait_saturated = _is_saturated(earlier, self._sample)
         self._has_saturated_wait |= is_saturated
         self._waits_left -= 1
         return is_saturated and self._waits_left >= 0

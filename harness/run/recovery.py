@@ -153,9 +153,9 @@ class RecoveryPhase:
             if silent:
                 await probe_unrecovered_nodes()
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
-        if is_late and not silent and settling.done():
+        if is_late and ((not silent and settling.done()) or self._was_last_wait_saturated()):
             self.problems.add("crowded", CROWDED)
-        if not self.problems.has_kind("interrupted") and self.driver.now() >= deadline:
+        elif not self.problems.has_kind("interrupted") and self.driver.now() >= deadline:
             if silent:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
                 if self.driver.last_success_ns < healed:
@@ -171,6 +171,9 @@ class RecoveryPhase:
             return False
         has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
         return not has_crashed and self.crowding.should_extend_timeout()
+
+    def _was_last_wait_saturated(self) -> bool:
+        return self.crowding is not None and self.crowding.was_last_wait_saturated
 
     def _add_recovery_problem(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9

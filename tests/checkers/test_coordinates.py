@@ -43,6 +43,7 @@ def test_estimates_that_are_off_are_caught(
     verdict = Coordinates(median, p95).check(recorded(*rows))
     assert verdict.valid == "invalid" and said in verdict.summary
     assert verdict.evidence[0].summary == "n1 believed at 2.000 s that n2 is 30 ms away; it was 10 ms."
+    assert "crash" in verdict.details["excused by"]
 
 
 def test_a_few_pairs_may_be_off(recorded: Recorded) -> None:

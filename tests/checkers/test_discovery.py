@@ -62,6 +62,7 @@ def test_before_the_bound_anything_may_be_found(recorded: Recorded) -> None:
 def test_what_is_wrong_is_named(recorded: Recorded, rows: tuple[list[Row], ...], kind: str) -> None:
     verdict = judged(recorded, *rows)
     assert (verdict.valid, verdict.evidence[0].details["kind"]) == ("invalid", kind)
+    assert ("excused by" in verdict.details) == (kind != "unexpected")
 
 
 def test_the_services_of_the_dead_go_and_how_soon_is_told(recorded: Recorded) -> None:

@@ -66,6 +66,7 @@ def test_what_is_wrong_is_named(recorded: Recorded, rows: tuple[list[Row], ...],
     verdict = judged(recorded, *rows)
     assert verdict.valid == "invalid"
     assert kind in [one.details["kind"] for one in verdict.evidence]
+    assert ("excused by" in verdict.details) == (kind != "unexpected")
 
 
 def test_before_the_bound_and_without_its_servers_a_datacenter_may_be_left_out(recorded: Recorded) -> None:

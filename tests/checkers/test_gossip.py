@@ -87,6 +87,7 @@ def test_a_killed_agent_that_one_still_sees_alive_after_the_bound_is_caught(reco
     assert verdict.valid == "invalid"
     assert "n2 still saw n3 alive at 20.000 s" in verdict.summary
     assert verdict.evidence[0].details["kind"] == "completeness"
+    assert verdict.details["excused by"] == ["crash", "crowded"], "gossip needs no quorum"
 
 
 def test_an_agent_that_never_refutes_is_caught_after_the_heal(recorded: Recorded) -> None:

@@ -153,6 +153,7 @@ def test_a_lock_that_nobody_can_still_have_is_free(recorded: Recorded) -> None:
     verdict = checker.check(recorded(*rows, *acquire(8, 2, outcome="fail")))
     assert verdict.valid == "invalid"
     assert "although for 3.5 s no client had acquired it" in verdict.summary
+    assert "recovery" in verdict.details["excused by"]
 
 
 @pytest.mark.parametrize("gives_up", [release(1, 0, "fail"), use(1, 0, 1, "info")])

@@ -57,3 +57,28 @@ def test_a_difference_weighs_more_than_a_node_that_was_not_heard() -> None:
 
 def test_a_history_that_ends_before_leaves_doubt() -> None:
     assert Replicas().check(History([])).valid == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("n2_copy", "n2_outcome", "silent", "excuses"),
+    [
+        ([12, 99], "ok", {}, None),
+        ([12, 99], "ok", {"n4": "not running"}, ["crash"]),
+        ([12, 99], "info", {}, ["crash", "crowded", "recovery"]),
+        ([12, 120], "info", {"n4": "not running"}, None),
+    ],
+)
+def test_only_a_copy_that_could_not_catch_up_has_an_excuse(recorded, n2_copy, n2_outcome, silent, excuses):
+    differences = {"r1": {"n1": [17, 120], "n2": n2_copy, "n3": [17, 120]}}
+    history = recorded(
+        (1, 0, "invoke", "read", None, "r1", "n2"),
+        (2, 0, "ok", "read", 12, "r1", "n2"),
+        *[(3, NEMESIS, "info", "start-kill", "one")] * 2,
+        *[(4, NEMESIS, "info", "stop-kill")] * 2,
+        (5, 0, "invoke", "read", None, "r1", "n2"),
+        (6, 0, n2_outcome, "read", 12, "r1", "n2"),
+        (7, NEMESIS, "info", COMPARE),
+        (8, NEMESIS, "info", COMPARE, {**DIFFERENT, "differences": differences, "silent": silent}),
+    )
+    verdict = Replicas().check(history)
+    assert (verdict.valid, verdict.details.get("excused by")) == ("invalid", excuses)

@@ -62,6 +62,7 @@ def test_an_event_that_one_agent_never_delivers_is_lost(recorded: Recorded) -> N
 def test_an_event_that_is_delivered_after_the_bound_is_late(recorded: Recorded) -> None:
     verdict = judged(recorded, fire(1, "a"), looks(4, n1="a", n2="a"), looks(6, **all_of("a")))
     assert kinds(verdict) == {"late": 1}
+    assert "crash" in verdict.details["excused by"]
 
 
 def test_an_event_that_nobody_looked_for_in_time_is_a_doubt(recorded: Recorded) -> None:
@@ -87,6 +88,7 @@ def test_a_duplicate_that_is_seen_again_and_again_is_told_once_and_hides_nothing
     verdict = judged(recorded, fire(1, "a"), looks(2, n1="a", n2="a"), *often)
     assert kinds(verdict) == {"duplicated": 1, "lost": 1}
     assert {one.details["kind"] for one in verdict.evidence} == {"duplicated", "lost"}
+    assert "excused by" not in verdict.details
 
 
 def test_an_event_that_nobody_fired_or_fired_only_later_is_unexpected(recorded: Recorded) -> None:

@@ -196,3 +196,21 @@ def test_the_summary_names_the_weightiest_reason() -> None:
     assert results.summary == "says: invalid"
     results = judge(HISTORY, [VALID], [Problem("crash", "n1 ended on its own")])
     assert results.summary == "n1 ended on its own"
+
+
+@pytest.mark.parametrize(
+    ("problem", "valid", "outcome"),
+    [
+        ("crash", "unknown", "crashed"),
+        ("crowded", "unknown", "unknown"),
+        ("recovery", "invalid", "invalid"),
+        ("injection", "invalid", "invalid"),
+    ],
+)
+def test_a_missed_time_bound_is_withdrawn_only_for_the_problems_that_it_names(problem, valid, outcome):
+    late = Verdict(
+        checker="says", valid="invalid", summary="Late.", details={"excused by": ["crash", "crowded"]}
+    )
+    results = judge(HISTORY, [Says(lambda: late)], [Problem(problem, "message")])
+    assert (results.verdicts[0].valid, results.outcome) == (valid, outcome)
+    assert results.verdicts[0].summary.endswith("Late.")

@@ -1,4 +1,4 @@
-"""A trial on a saturated machine is not blamed for being late, but is for never recovering."""
+"""A trial on a saturated machine is not blamed for being late, only for not recovering on idle cores."""
 
 import sys
 from types import ModuleType
@@ -21,19 +21,20 @@ LATE = "Did not recover"
 
 
 @pytest.mark.parametrize(
-    ("load", "settles_late", "is_overbooked", "outcome", "symptom"),
+    ("saturated_samples", "settles_late", "outcome", "symptom"),
     [
-        (100, True, False, "unknown", CROWDED),
-        (100, False, False, "no liveness", LATE),
-        (100, False, True, "unknown", CROWDED),
-        (50, False, True, "no liveness", LATE),
+        (100, True, "unknown", CROWDED),
+        (100, False, "unknown", CROWDED),
+        (3, False, "no liveness", LATE),
+        (0, False, "no liveness", LATE),
     ],
 )
-def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_overbooked, outcome, symptom):
+def test_a_missed_recovery_bound(tmp_path, monkeypatch, saturated_samples, settles_late, outcome, symptom):
     samples = []
 
     def sample_cpu_counters():
-        samples.append(CpuSample(len(samples), load * len(samples), 100 * len(samples)))
+        busy = sum(100 if number < saturated_samples - 1 else 50 for number in range(len(samples)))
+        samples.append(CpuSample(len(samples), busy, 100 * len(samples)))
         return samples[-1]
 
     class Store(Memory):
@@ -51,7 +52,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_o
     entry = plan.build_entry(
         parse_options([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1
     )
-    trial = TrialContext(known_causes=[LATE], events={}, is_overbooked=is_overbooked)
+    trial = TrialContext(known_causes=[LATE], events={})
     EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
     [run] = entry.runs
     assert run.outcome == outcome

@@ -1,0 +1,28 @@
+"""Marks verdicts that rest only on a missed time bound.
+
+A time bound holds in a healthy cluster. A checker infers health from the recorded faults, but the history
+does not show that a node crashed, that the system never recovered, or that the machine was saturated. The run
+knows that, and withdraws a marked verdict (`harness.run.checking`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from splitbrain.harness.verdict import EXCUSED_BY, Evidence
+
+NEEDS_RUNNING_NODES = ("crash", "crowded")
+"""The kinds of problem that excuse a late result of a protocol without a quorum, such as gossip."""
+NEEDS_QUORUM = (*NEEDS_RUNNING_NODES, "recovery")
+"""The kinds of problem that excuse a late result if the system must serve to produce it."""
+
+
+def list_excuses(
+    evidence: Sequence[Evidence], timed_kinds: Collection[str], problems: Sequence[str]
+) -> dict[str, list[str]]:
+    """Return the entry for `Verdict.details` which says that any of `problems` excuses the violations.
+
+    The result is empty unless all of the evidence is of the `timed_kinds`.
+    """
+    is_only_late = bool(evidence) and all(one.kind in timed_kinds for one in evidence)
+    return {EXCUSED_BY: list(problems)} if is_only_late else {}
