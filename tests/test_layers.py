@@ -37,6 +37,7 @@ LAYERS = {
         node
         conformance disk memory.py sim
         __init__.py clocks links
+        seccomp.py
         attempts.py catalogue.py instants.py linux.py node_logs.py resources.py shapes.py skew.py
     """,
     "impl/": """

@@ -1,0 +1,108 @@
+"""Assembles and installs seccomp filters (seccomp(2)) for x86-64.
+
+A filter maps system call numbers to rules. A rule is a classic BPF program that ends in an action:
+
+    install_filter(assemble_filter({WRITE: if_argument_above(0, 2, give(NOTIFY))}))
+
+A filter applies to the calling thread and all that it starts, and cannot be removed. A process may have
+several. If they disagree about a call, NOTIFY wins over TRACE, and TRACE over ALLOW.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import struct
+from collections.abc import Mapping
+
+from splitbrain.harness.worlds import linux
+
+ALLOW, TRACE, NOTIFY = 0x7FFF0000, 0x7FF00000, 0x7FC00000
+"""The actions: run the call, stop for the ptrace tracer, or wait for the filter's listener."""
+
+NEW_LISTENER, WAIT_KILLABLE_RECV = 8, 32
+"""The flags of `install_filter`: return a listener, and let no signal interrupt a call that it received."""
+
+_SPEC_ALLOW = 4  # before Linux 5.16, a filter otherwise turns on slow mitigations of speculative execution
+_SYS_SECCOMP, _SET_MODE_FILTER, _PR_SET_NO_NEW_PRIVS = 317, 1, 38
+_AUDIT_ARCH_X86_64 = 0xC000003E
+
+_INSTRUCTION = struct.Struct("HBBI")
+_LOAD, _AND, _JUMP_EQUAL, _JUMP_ABOVE, _RETURN = 0x20, 0x54, 0x15, 0x25, 0x06
+_NUMBER_OFFSET, _ARCH_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16  # in struct seccomp_data
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def give(action: int) -> bytes:
+    """Return a rule that always gives `action`."""
+    return _encode(_RETURN, action)
+
+
+def if_argument_equals(index: int, value: int, rule: bytes, mask: int = 0xFFFFFFFF) -> bytes:
+    """Return a rule that applies `rule` if the low 32 bits of an argument, under `mask`, equal `value`.
+
+    Like every `if_` rule, it otherwise falls through to the rule that is appended to it.
+    """
+    return _load_argument(index) + _encode(_AND, mask) + _branch(_JUMP_EQUAL, value, rule)
+
+
+def if_argument_above(index: int, value: int, rule: bytes) -> bytes:
+    """Return a rule that applies `rule` if the low 32 bits of an argument, unsigned, exceed `value`."""
+    return _load_argument(index) + _branch(_JUMP_ABOVE, value, rule)
+
+
+def if_argument_is_null(index: int, rule: bytes) -> bytes:
+    """Return a rule that applies `rule` if all 64 bits of an argument are zero."""
+    high_half = _encode(_LOAD, _ARGUMENTS_OFFSET + 8 * index + 4)
+    return if_argument_equals(index, 0, high_half + _branch(_JUMP_EQUAL, 0, rule))
+
+
+def assemble_filter(rules: Mapping[int, bytes]) -> bytes:
+    """Return a filter that applies `rules`, which are keyed by system call number.
+
+    It allows other calls, calls whose rule falls through, and all calls of 32-bit programs.
+    """
+    calls = b"".join(_branch(_JUMP_EQUAL, number, rule + give(ALLOW)) for number, rule in rules.items())
+    check_arch = _encode(_LOAD, _ARCH_OFFSET) + _encode(_JUMP_EQUAL, _AUDIT_ARCH_X86_64, 1, 0) + give(ALLOW)
+    return check_arch + _encode(_LOAD, _NUMBER_OFFSET) + calls + give(ALLOW)
+
+
+def install_filter(program: bytes, flags: int = 0) -> int:
+    """Install a filter on the calling thread. Return its listener if `flags` has NEW_LISTENER, and else 0.
+
+    Without CAP_SYS_ADMIN this sets no_new_privs, which disables set-user-ID programs. Raises OSError.
+    """
+    if (machine := os.uname().machine) != "x86_64":
+        raise OSError(errno.ENOSYS, f"seccomp: the filter is for x86_64, and this machine is {machine}")
+    try:
+        return _set_filter(program, flags)
+    except PermissionError:
+        linux.prctl(_PR_SET_NO_NEW_PRIVS, 1)
+        return _set_filter(program, flags)
+
+
+def _set_filter(program: bytes, flags: int) -> int:
+    instructions = ctypes.create_string_buffer(program)
+    header = struct.pack("HP", len(program) // _INSTRUCTION.size, ctypes.addressof(instructions))
+    result: int = _libc.syscall(
+        *map(ctypes.c_long, (_SYS_SECCOMP, _SET_MODE_FILTER, flags | _SPEC_ALLOW)), header
+    )
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, f"seccomp: {os.strerror(number)}")
+    return result
+
+
+def _encode(code: int, operand: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
+    return _INSTRUCTION.pack(code, skip_if_true, skip_if_false, operand)
+
+
+def _load_argument(index: int) -> bytes:
+    return _encode(_LOAD, _ARGUMENTS_OFFSET + 8 * index)
+
+
+def _branch(comparison: int, value: int, rule: bytes) -> bytes:
+    """Return instructions that run `rule` if the comparison with the loaded word holds, and else skip it."""
+    return _encode(comparison, value, 0, len(rule) // _INSTRUCTION.size) + rule

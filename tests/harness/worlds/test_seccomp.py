@@ -1,0 +1,31 @@
+"""The kernel runs the assembled filters as their rules say."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import ctypes
+from splitbrain.harness.worlds.seccomp import *
+
+GETPPID, GETPGRP = 110, 111
+refuse = lambda number: give(0x50000 | number)
+rule = (
+    if_argument_is_null(0, refuse(1))
+    + if_argument_equals(1, 0x10, refuse(2), mask=0xF0)
+    + if_argument_above(2, 7, refuse(3))
+)
+install_filter(assemble_filter({GETPPID: rule}))
+libc = ctypes.CDLL(None, use_errno=True)
+cases = (0, 0, 0), (1, 0x1F, 0), (1 << 32, 0, 8), (1, 0, 7)
+for call in *((GETPPID, *case) for case in cases), (GETPGRP, 0):
+    print(ctypes.get_errno() if libc.syscall(*map(ctypes.c_long, call)) < 0 else "allowed")
+"""
+
+
+@pytest.mark.skipif(os.uname().machine != "x86_64", reason="the filters are for x86-64")
+def test_the_first_matching_rule_decides_and_other_calls_are_allowed() -> None:
+    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == ["1", "2", "3", "allowed", "allowed"]
