@@ -1,12 +1,19 @@
 """The adapter for HashiCorp's Consul: proconsul's adapter, without the settings that Consul lacks.
 
-It runs `consul` from PATH, or `--agent=/path/to/consul`.
+It runs `consul` from PATH, or `--agent=/path/to/consul`. A setting is a key of the configuration file, or:
+
+    setup_files=protected   or exposed: whether power cuts can damage `node-id` and `server_metadata.json`,
+                            which Consul never syncs
 """
 
 from __future__ import annotations
 
 import asyncio
+import re
+import subprocess
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import cache
 from random import Random
 from typing import Any
 from urllib.parse import quote
@@ -26,6 +33,7 @@ from splitbrain.harness.systems.proconsul import (
     compute_failure_detection_bounds,
     compute_max_leaderless_seconds,
 )
+from splitbrain.harness.systems.settings import find_invalid_setting
 from splitbrain.harness.worlds import Cluster
 
 _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion_mult")
@@ -36,6 +44,19 @@ TCP_TIMEOUT = 10.0
 SYNC_INTERVAL = 120.0
 """Seconds until an agent repairs a failed sync with the catalog: the anti-entropy interval of a minute, and a
 random stagger of as much again (agent/ae/ae.go)."""
+
+_CHOICES = {"setup_files": ("protected", "exposed")}
+_START_PROTECTED = """rm -f data/server_metadata.json
+if [ ! -e data/node-id ]; then
+    cat /proc/sys/kernel/random/uuid > data/new-id && sync data/new-id && mv data/new-id data/node-id
+fi
+sync data
+exec "$@\""""
+"""Keeps an early power cut from stopping the agent for good (docs/found/consul-empty-files.md).
+
+The ID stays in `data`, because it must move and vanish with the disk. The metadata is rewritten in place at
+every start, so no earlier sync can protect it. It serves only to keep out a server that was down for a week.
+"""
 
 _LIMITS = "https://developer.hashicorp.com/consul/api-docs/features/consistency"
 
@@ -118,6 +139,11 @@ class Consul(Proconsul):
         return consul_promises.build_consul_promises(options, self._get_gossip_bounds_if_known(options))
 
     def missing(self, options: Options) -> str | None:
+        if wrong := find_invalid_setting(options, _CHOICES):
+            return wrong
+        program = tuple(options.agent or ["consul"])
+        if "raft_logstore" in (options.extra or {}) and () < _read_consul_version(program) < (1, 15):
+            return "--setting=raft_logstore needs Consul 1.15"
         return (
             None
             if options.agent
@@ -148,6 +174,12 @@ class Consul(Proconsul):
     def _build_agent_command(self, cluster: Cluster, options: Options, node: str) -> Sequence[str]:
         return ["consul"]
 
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        if (options.extra or {}).get("setup_files", "").lower() != "exposed":
+            program = options.agent or self._build_agent_command(cluster, options, node)
+            options = replace(options, agent=("sh", "-c", _START_PROTECTED, "sh", *program))
+        await super().start(cluster, options, node)
+
     async def version(self, cluster: Cluster, options: Options) -> str:
         client = HttpClient(cluster, options.nodes[0], HTTP_PORT)
         try:
@@ -158,7 +190,8 @@ class Consul(Proconsul):
         return version
 
     def _build_config(self, cluster: Cluster, everywhere: Options, node: str) -> dict[str, Any]:
-        return {"disable_update_check": True, **super()._build_config(cluster, everywhere, node)}
+        config = {"disable_update_check": True, **super()._build_config(cluster, everywhere, node)}
+        return {key: value for key, value in config.items() if key not in _CHOICES}
 
     def _build_gossip_config(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:
         pool = super()._build_gossip_config(probe_interval, probe_timeout)
@@ -187,3 +220,14 @@ class Consul(Proconsul):
 
     def recovery_bound(self, options: Options) -> float:
         return compute_max_leaderless_seconds(options) + RECONNECT_INTERVAL
+
+
+@cache
+def _read_consul_version(program: tuple[str, ...]) -> tuple[int, ...]:
+    """Return Consul's major and minor version, or () if the program does not print one."""
+    try:
+        output = subprocess.run([*program, "version"], capture_output=True, text=True, check=False).stdout
+    except OSError:
+        return ()
+    found = re.search(r"Consul v(\d+)\.(\d+)", output)
+    return tuple(map(int, found.groups())) if found else ()

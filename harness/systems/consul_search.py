@@ -1,4 +1,4 @@
-"""Consul's search space, from the agent's configuration reference (Consul 1.15 and later).
+"""Consul's search space, from the agent's configuration reference.
 
 A value that is an object replaces the adapter's own value for that key. The timeouts keep their ratios.
 """
@@ -19,6 +19,7 @@ SEARCH_SPACE = SearchSpace(
                 '{"backend":"wal","disable_log_cache":true,"verification":{"enabled":true,"interval":"1s"}}',
                 '{"backend":"boltdb","disable_log_cache":true,"boltdb":{"no_freelist_sync":true}}',
             ),
+            optional=True,
         ),
         Setting(
             "autopilot",

@@ -50,6 +50,8 @@ sync .
 rm -rf old"""
 """Creates a standby's data directory. Patroni's own method writes in place, and after a kill in the middle
 of that it waits for an operator."""
+_AFTER_SYNCING_HBA = ("sh", "-c", 'sync data/postgres/pg_hba.conf && exec "$@"', "sh")
+"""Precedes the command that ends the bootstrap. See docs/found/patroni-pg-hba.md."""
 _SYNCHRONOUS_STANDBYS = "SELECT pid FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')"
 _REQUEST_SECONDS = 25.0
 
@@ -98,6 +100,9 @@ class Patroni(postgres.Postgres):
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
         address, user = cluster.address(node), {"username": "postgres"}
         flags = ["encoding=UTF8", "locale=C", *postgres_settings.build_initdb_flags(options)]
+        post_init = ["psql", "--no-psqlrc", f"--command={postgres_settings.build_schema_sql(options)}"]
+        if patroni_settings.has_protected_setup_files(options):
+            post_init = [*_AFTER_SYNCING_HBA, *post_init]
         configuration = {
             "scope": "splitbrain",
             "name": node,
@@ -109,8 +114,7 @@ class Patroni(postgres.Postgres):
                 "dcs": patroni_settings.build_dynamic_configuration(options),
                 "initdb": [dict([flag.split("=")]) if "=" in flag else flag for flag in flags],
                 "pg_hba": ["host all,replication all all trust"],
-                "post_init": "psql --no-psqlrc --command="
-                + shlex.quote(postgres_settings.build_schema_sql(options)),
+                "post_init": shlex.join(post_init),
             },
             "postgresql": {
                 "listen": "0.0.0.0:5432",

@@ -6,6 +6,7 @@ a JSON value or a string. The settings of `postgres_settings.OWN` apply too, and
 synchronous_mode=strict   short for synchronous_mode=true and synchronous_mode_strict=true
 etcd=dedicated            the last node runs a single etcd member and no database, so that the other nodes
                           can fail without taking etcd's quorum with them
+setup_files=exposed       power cuts can drop the lines that Patroni appends to pg_hba.conf and never syncs
 """
 
 from __future__ import annotations
@@ -33,9 +34,12 @@ ROLES = ("primary", "replica")
 _PARAMETER = "postgresql.parameters."
 CHOICES = {
     "etcd": ("colocated", "dedicated"),
+    "setup_files": ("protected", "exposed"),
     "synchronous_mode": ("false", "true", "strict", "quorum"),
     "synchronous_mode_strict": ("false", "true"),
 }
+_OWN = ("etcd", "setup_files", *postgres_settings.OWN)
+"""The settings that the adapter interprets, and Patroni does not see."""
 _DYNAMIC = (
     *("ttl", "loop_wait", "retry_timeout", "failsafe_mode", "check_timeline", "max_timelines_history"),
     *("synchronous_mode", "synchronous_mode_strict", "synchronous_node_count"),
@@ -88,6 +92,10 @@ def get_ttl_seconds(options: Options) -> int:
     return int(text) if text.isdecimal() else TTL
 
 
+def has_protected_setup_files(options: Options) -> bool:
+    return _get_lowercase_setting(options, "setup_files") == "protected"
+
+
 def is_synchronous(options: Options) -> bool:
     """Return whether a commit waits until a standby has it on disk."""
     commit = select_postgres_parameters(options, "primary").get("synchronous_commit", "on").lower()
@@ -131,7 +139,7 @@ def build_dynamic_configuration(options: Options) -> dict[str, Any]:
         },
     }
     for name, text in (options.extra or {}).items():
-        if name != "etcd" and name not in postgres_settings.OWN:
+        if name not in _OWN:
             *path, key = name.split(".", 2)
             inner = configuration
             for step in path:
@@ -169,8 +177,8 @@ def _describe_unknown_setting(name: str) -> str | None:
     if first == "postgresql" and (second not in _OF_POSTGRESQL or lacks_name):
         known = ", ".join(one + ".NAME" * one.startswith("parameters") for one in _OF_POSTGRESQL)
         return f"patroni has no setting {name!r}; under postgresql there are {known}"
-    if name not in (*CHOICES, *postgres_settings.OWN, *_DYNAMIC) and first not in ("postgresql", "slots"):
-        known = ", ".join(["etcd", *postgres_settings.OWN, *_DYNAMIC])
+    if name not in (*_OWN, *_DYNAMIC) and first not in ("postgresql", "slots"):
+        known = ", ".join([*_OWN, *_DYNAMIC])
         return f"patroni has no setting {name!r}; there are {known}"
     return None
 

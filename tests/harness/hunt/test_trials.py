@@ -103,7 +103,7 @@ def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
 
 def test_consul_does_not_inherit_the_settings_of_proconsul():
     settings = build_trial_space([*SIMULATED, "--system=consul"], is_local=False).settings
-    assert "raft_logstore" in settings and "raft_append_entries_max" not in settings
+    assert "use_streaming_backend" in settings and "raft_append_entries_max" not in settings
 
 
 def test_faults_aim_at_the_line_that_an_operation_logs(declare):

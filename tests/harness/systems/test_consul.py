@@ -127,3 +127,12 @@ def test_gossip_settings_reach_the_agent_and_void_the_bounds(system):
     pool = system._build_config(SimpleNamespace(address=str, home=str), options, "n1")["gossip_lan"]
     assert (pool["probe_interval"], pool["gossip_nodes"], pool["suspicion_mult"]) == ("9s", 1, 5)
     assert system.promises(THREE).keys() - system.promises(options).keys() == {"gossip", "events", "services"}
+
+
+@pytest.mark.parametrize(
+    ("version", "message"), [("1.14.11", "--setting=raft_logstore needs Consul 1.15"), ("1.15.0", None)]
+)
+def test_a_log_store_is_refused_before_consul_had_a_choice(version, message):
+    options = replace(THREE, agent=["sh", "-c", f"echo Consul v{version}"])
+    assert Consul().missing(options) is None
+    assert Consul().missing(replace(options, extra={"raft_logstore": "{}"})) == message
