@@ -28,16 +28,14 @@ snapCount=20
 snapshot.compression.method=gz
 """
 JAVA = ["java", "-XX:-UsePerfData", "-cp", sys.argv[1]]
-SLOW_DELETES = ["strace", "-f", "--seccomp-bpf", "-o", "trace", "--trace=unlink", "--inject=unlink:delay_exit=20s"]
+SLOW_DELETES = [
     "strace",
     "-f",
     "--seccomp-bpf",
     "-o",
-    "/dev/null",
-    "-e",
-    "trace=unlink",
-    "-e",
-    "inject=unlink:delay_exit=20s",
+    "trace",
+    "--trace=unlink",
+    "--inject=unlink:delay_exit=20s",
 ]
 
 
