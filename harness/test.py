@@ -21,7 +21,15 @@ from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder, Lookup
 from splitbrain.harness.verdict import Verdict, Violation
-from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError, TrafficShapingWorld, World
+from splitbrain.harness.worlds import (
+    Cluster,
+    ClusterOfExistingNodes,
+    Link,
+    SetupError,
+    Shape,
+    TrafficShapingWorld,
+    World,
+)
 
 SINGLE_KEYS = frozenset({"linearizable", "consistent-prefix"})
 """The consistency models of registers and sets: one for fresh reads, and one for stale reads."""
@@ -232,6 +240,8 @@ class Environment:
     run ends during the operation, it records them so that its scenario can repeat them."""
     lookups: LeaderLookupRecorder = field(default_factory=LeaderLookupRecorder)
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
+    link_shapes: dict[str, Mapping[Link, Shape]] = field(default_factory=dict)
+    """The shapes that each nemesis has given to links (`nemesis.messages.set_link_shapes`)."""
 
     async def start(self, node: str) -> None:
         """Restart the node on its existing data, unless it is running. Raises SetupError.

@@ -1,4 +1,4 @@
-"""`network`: loses, delays, corrupts or throttles packets, and resets connections.
+"""`network`: loses, delays, holds, corrupts or throttles packets, and resets connections.
 
     --nemesis=network                       mixtures, and each of `KINDS` that the world supports
     --nemesis=network:corruption            one of `KINDS`
@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import permutations
 from random import Random
 from typing import Any
@@ -24,6 +25,7 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.messages import MessageHold, set_link_shapes
 from splitbrain.nemesis.schedule import (
     LEAD_IN,
     SEVERAL_DATACENTERS,
@@ -49,6 +51,7 @@ KINDS: Mapping[str, Mapping[str, Any]] = {
     "tcp": {"links": "one", "lost": 1.0, "protocol": "tcp"},
     "flapping": {"links": "one", "lost": 1.0, "flap_seconds": 0.5},
     "resets": {"links": "all", "reset_seconds": 3.0},
+    "held": {"links": "to-one", "held": True},
 }
 """The specification of each named network fault."""
 
@@ -60,7 +63,7 @@ class NetworkNemesis:
     "pair" (both directions between two nodes), "half" (a random half of the directed links), "between"
     (datacenters), or a list of [sender, receiver]. "flap_seconds" turns the fault on and off at that
     interval, and "reset_seconds" resets connections at that interval. The other fields are those of
-    `harness.worlds.Shape`.
+    `harness.worlds.Shape`. Held messages are released in a random order (`nemesis.messages`).
 
     Each run needs its own instance, which has the background tasks for these repetitions.
     """
@@ -70,28 +73,28 @@ class NetworkNemesis:
     def __init__(self) -> None:
         self._repeating: list[asyncio.Task[None]] = []
         self._resets = 0
+        self._hold = MessageHold("network's hold")
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        cluster, distances = environment.cluster, environment.options.distances()
+        set_shapes = partial(set_link_shapes, environment, "network")
         reset = await self._cancel_background_tasks()
+        await self._hold.release(environment)
         if operation.f == "stop-network":
-            await cluster.shape(distances)
+            await set_shapes({})
             return reset
         links, note = await _resolve_links(environment, operation.value["links"])
         shape, repeats = (
             values.parse_link_shape(operation.value),
             values.parse_flap_and_reset_intervals(operation.value),
         )
-        farther = {
-            link: replace(shape, latency_ms=shape.latency_ms + distances[link].latency_ms)
-            for link in links
-            if link in distances
-        }
-        shaped = {**distances, **dict.fromkeys(links, shape), **farther} if shape != Shape() else distances
-        await cluster.shape(shaped)
+        is_plain_hold = shape == Shape(held=True) and not repeats.flap_seconds
+        shaped = {} if is_plain_hold or shape == Shape() else dict.fromkeys(links, shape)
+        await set_shapes(shaped)
+        if is_plain_hold:
+            await self._hold.start(environment, links)
         if repeats.flap_seconds:
             self._repeat_in_background(
-                repeats.flap_seconds, _make_link_flapping_callback(cluster.shape, distances, shaped)
+                repeats.flap_seconds, _make_link_flapping_callback(set_shapes, {}, shaped)
             )
         if repeats.reset_seconds:
             await self._reset_connections(environment, links)
@@ -242,7 +245,7 @@ def _parse_network_fault_spec(text: str) -> dict[str, Any]:
         try:
             fields[name.strip()] = float(value)
         except ValueError:
-            fields[name.strip()] = value.strip()
+            fields[name.strip()] = {"true": True, "false": False}.get(value.strip(), value.strip())
     if why := values.validate_fault_value("start-network", fields, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **fields}

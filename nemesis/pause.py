@@ -1,8 +1,13 @@
-"""`pause`: the processes of nodes are stopped with SIGSTOP, and resumed later."""
+"""`pause`: the processes of nodes are stopped with SIGSTOP, and resumed later.
+
+With the targets `held-leader` and `held-one`, the messages to the node are held too, and reach it in a random
+order after it has resumed (`nemesis.messages`). After a plain pause, it reads them all at once.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from random import Random
 from typing import Any
 
@@ -10,6 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
+from splitbrain.nemesis.messages import MessageHold
 from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
 from splitbrain.nemesis.sequences import (
     LATEST,
@@ -17,6 +23,13 @@ from splitbrain.nemesis.sequences import (
     is_fault_sequence_selected,
     schedule_fault_sequence,
 )
+
+HELD = "held-"
+"""The prefix of a target whose incoming messages are held."""
+HELD_TARGETS = (HELD + LEADER, HELD + "one")
+
+_HEAD_START_SECONDS = (0.005, 0.05)
+"""The range of the time in which a resumed node runs on its old state, before the first held message."""
 
 
 class PauseNemesis:
@@ -31,11 +44,17 @@ class PauseNemesis:
     def __init__(self) -> None:
         self._paused: set[str] = set()
         self._latest: list[str] = []
+        self._hold = MessageHold("pause")
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == "start-pause":
-            nodes, note = await self._choose_nodes(environment, operation.value)
+            target, is_held = _parse_target(operation.value)
+            nodes, note = await self._choose_nodes(environment, target)
+            if is_held and nodes:
+                links = [(sender, node) for node in nodes for sender in cluster.nodes if sender != node]
+                await self._hold.start(environment, links)
+                nodes, note = [*filter(cluster.running, nodes)], {**note, "held": True}
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
             return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
@@ -43,6 +62,9 @@ class PauseNemesis:
         nodes = [node for node in cluster.nodes if node in self._paused and cluster.running(node)]
         await asyncio.gather(*(cluster.resume(node) for node in nodes))
         self._paused.clear()
+        if self._hold.links:
+            await asyncio.sleep(environment.random.uniform(*_HEAD_START_SECONDS))
+            await self._hold.release(environment)
         return {"nodes": nodes}
 
     async def _choose_nodes(self, environment: Environment, target: Any) -> tuple[list[str], dict[str, Any]]:
@@ -58,15 +80,25 @@ class PauseNemesis:
         return nodes, note
 
 
+def _parse_target(value: Any) -> tuple[Any, bool]:
+    """Return the target in a start's value, and whether the messages to it are to be held."""
+    if isinstance(value, Mapping):
+        return value, bool(value.get("held"))
+    return (value.removeprefix(HELD), True) if value in HELD_TARGETS else (value, False)
+
+
 def build_pause_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for pauses."""
+    # Holds are drawn only on request, so that seeds keep their meaning in every world.
+    offered = [*list_targets_for_kill_or_pause(nodes, able), *(HELD_TARGETS if timing.targets else ())]
+    is_holding = not set(timing.targets).isdisjoint(HELD_TARGETS)
     return Package(
         name="pause",
-        capabilities=frozenset({"pause"}),
+        capabilities=frozenset({"pause", "message order"} if is_holding else {"pause"}),
         nemesis=PauseNemesis(),
         generator=schedule_fault_sequence("pause", nodes, timing, random)
         if is_fault_sequence_selected(timing)
-        else schedule_faults("pause", list_targets_for_kill_or_pause(nodes, able), timing, random),
+        else schedule_faults("pause", offered, timing, random),
         final_generator=Operation("stop-pause"),
         marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )

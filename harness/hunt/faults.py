@@ -6,13 +6,23 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
-from splitbrain.harness.faults.kinds import DISK, MAINTENANCE, MEMBERSHIP, POWER, UPGRADE, get_fault_kind
+from splitbrain.harness.faults.kinds import (
+    DISK,
+    MAINTENANCE,
+    MEMBERSHIP,
+    NETWORK,
+    PAUSE,
+    POWER,
+    UPGRADE,
+    get_fault_kind,
+)
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
+from splitbrain.nemesis.pause import HELD
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
 
 # These times are in units of `System.fault_seconds`, which is ample for one failover.
@@ -73,6 +83,8 @@ def draw_faults(
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
         draw.draw_power_cut_on_slow_disk: 2 if has_peers else 16,
         draw.draw_disk_stalls: 3,
+        draw.draw_pauses_with_held_messages: 4,
+        draw.draw_held_links: 3,
         draw.draw_fault_after_log_event: 2,
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
@@ -156,6 +168,23 @@ class _FaultSampler:
         names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]
         names += [] if self._has_leader else [f"{DISK.name}:one"]
         return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[2:])
+
+    def draw_pauses_with_held_messages(self) -> TrialFaults | None:
+        """Draw pauses that outlast a failover, after which old and new messages arrive in any order."""
+        if not self._space.can_hold_messages or not self._has_peers or PAUSE.name not in self._kinds:
+            return None
+        target = "leader" if self._has_leader else "one"
+        return self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
+
+    def draw_held_links(self) -> TrialFaults | None:
+        """Draw holds of a node's messages, often beside an operator's action that makes them outdated."""
+        if not self._space.can_hold_messages or not self._has_peers:
+            return None
+        links = self._random.choice(["to-one", "from-one", "one", "leader" if self._has_leader else "pair"])
+        names = [f"{NETWORK.name}:held=true+links={links}", *self._draw_maintenance_operations()]
+        if MEMBERSHIP.name in self._kinds and self._random.random() < _COMPANION_CHANCE:
+            names.append(self._add_random_target(MEMBERSHIP.name))
+        return self.draw_timing_for_faults(names, _BRIEF[1:] + _LONG)
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
 from splitbrain.harness.execution import find_missing_run_dependency
-from splitbrain.harness.faults.kinds import DISK, MAINTENANCE
+from splitbrain.harness.faults.kinds import DISK, MAINTENANCE, NETWORK
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
@@ -48,6 +48,7 @@ class TrialSpace:
     fault_seconds: float
     """How long the system needs to go on without a node. It scales the trials' times."""
     can_stall_disks: bool
+    can_hold_messages: bool
     has_leader: bool
     """Whether the adapter can name a leader at which to aim."""
     left_out: Mapping[str, str]
@@ -101,6 +102,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         events={} if test.options.adopted else declared.events,
         fault_seconds=system.fault_seconds(test.options),
         can_stall_disks=DISK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
+        can_hold_messages=NETWORK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         has_leader=type(system).leader is not System.leader,
         left_out={**test.nemesis.skipped, **left_out},
     )

@@ -5,6 +5,7 @@ worthless. After each start and stop the audit checks:
 
 - links: no probe crosses a cut link, and one crosses every other link between running nodes;
 - loss and latency: not all probes cross the shaped links in time;
+- holds: no probe crosses a held link;
 - processes: killed nodes do not run, paused nodes stand still, and resumed and restarted nodes run;
 - clocks: a clock that jumped reads closer to its new time than to the right one.
 
@@ -82,14 +83,16 @@ class FaultVerifier:
         Raises InjectionError if it did not. Returns a note on what could not be verified, or "".
         """
         kind, starts = get_fault_kind(parse_fault_name(f)), is_fault_start(f)
-        if kind.degrades_links and starts:
+        if starts and (kind.degrades_links or value.get("held")):
             self._degrading.add(kind.name)
-        else:
+        elif not starts:
             self._degrading.discard(kind.name)
         if kind.name not in KINDS:
             return ""
         await self._verify_process_states(kind, starts, value.get("nodes", ()))
         await self._verify_clocks(value.get("clocks", {}))
+        if starts and value.get("held"):
+            await self._verify_held_links(value)
         if not kind.affects_only_links:
             return ""
         if kind.cuts:
@@ -138,6 +141,14 @@ class FaultVerifier:
             raise InjectionError(f"a probe crossed {_describe_links(leaking)}, recorded as cut")
         if blocked := self._filter_links_between_running_nodes(expected - crossed):
             raise InjectionError(f"no probe crossed {_describe_links(blocked)}, recorded as open")
+
+    async def _verify_held_links(self, value: Mapping[str, Any]) -> None:
+        if value.get("protocol") == "tcp" or value.get("flap_seconds"):
+            return
+        to_nodes = {link for link in self._links if link[1] in value.get("nodes", ())}
+        held = self._links & (parse_links(value, "links") or to_nodes)
+        if leaking := await self._probe_links(held, set(), 0.0):
+            raise InjectionError(f"a probe crossed {_describe_links(leaking)}, recorded as held")
 
     async def _verify_traffic_shaping(self, value: Mapping[str, Any]) -> None:
         shape = values.parse_link_shape(value)

@@ -54,6 +54,7 @@ CAPABILITIES: Mapping[str, str] = {
     "corruption": "corrupt some packets",
     "bandwidth": "limit the rate of a link",
     "protocols": "restrict a fault to UDP or to TCP",
+    "message order": "hold the messages on a link, and release them in another order",
     "resets": "reset established connections between nodes",
     "little processor": "limit a node's processor time",
     "little memory": "limit a node's memory",

@@ -46,6 +46,11 @@ class Shape:
     """The bandwidth in kbit/s, or 0 for no limit. A packet that would queue for over a second is dropped."""
     protocol: Protocol = ""
     """The protocol to shape: "tcp", "udp", or "" for all packets."""
+    held: bool = False
+    """Whether packets wait until the shape changes. TCP segments without data pass."""
+    trickle_ms: float = 0.0
+    """The mean time between two pieces of a connection, or 0 for no limit. A piece is about one message. The
+    times are random, so connections overtake each other."""
 
     def __post_init__(self) -> None:
         happens = {name: getattr(self, name) for name in ("lost", "twice", "late", "corrupted")}
@@ -58,13 +63,18 @@ class Shape:
                 f"{', '.join(happens)} exclude each other: their shares add up to {together:g}, which is "
                 "more than 1"
             )
-        for name in ("delay_ms_max", "latency_ms", "jitter_ms"):
+        for name in ("delay_ms_max", "latency_ms", "jitter_ms", "trickle_ms"):
             if getattr(self, name) < 0.0:
                 raise ValueError(f"{name} must be 0 or more, not {getattr(self, name):g}")
         if self.rate_kbit < 0.0:
             raise ValueError(f"rate_kbit must be 0 or more, not {self.rate_kbit:g}")
         if self.protocol and self.protocol not in PROTOCOLS:
             raise ValueError(f"protocol is {' or '.join(PROTOCOLS)}, not {self.protocol!r}")
+
+    @property
+    def is_gated(self) -> bool:
+        """Whether packets are held or trickle, which only splitbrain's own packet handling can do."""
+        return self.held or self.trickle_ms > 0
 
     def needs(self) -> frozenset[str]:
         """Return the `worlds.CAPABILITIES` that this shape requires."""
@@ -85,6 +95,8 @@ NEEDS: Mapping[str, str] = {
     "jitter_ms": "jitter",
     "rate_kbit": "bandwidth",
     "protocol": "protocols",
+    "held": "message order",
+    "trickle_ms": "message order",
 }
 """The capability that each field of `Shape` requires."""
 

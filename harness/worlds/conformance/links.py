@@ -316,6 +316,37 @@ async def packet_loss_can_be_limited_to_udp_or_tcp(probes: Probes) -> None:
     assert await probes.ask("n1", "exchange", "s", "a stream again", suite.PATIENCE_SECONDS)
 
 
+@check("message order")
+async def held_messages_all_arrive_in_another_order(probes: Probes) -> None:
+    await probes.start()
+    assert await probes.dials("n1", "s", "n2")
+    tags = [f"held {number}" for number in range(DATAGRAMS)]
+    await probes.cluster.shape({("n1", "n2"): Shape(held=True)})
+    for tag in tags:
+        await probes.ask("n1", "send", probes.cluster.address("n2"), tag, 1)
+    assert not await probes.ask("n1", "exchange", "s", "held", suite.SILENCE_SECONDS)
+    assert (await probes.ask("n2", "received")).keys().isdisjoint(tags)
+    await probes.cluster.shape({("n1", "n2"): Shape(trickle_ms=1.0)})
+    async with asyncio.timeout(suite.PATIENCE_SECONDS):
+        while not set(tags) <= (received := await probes.ask("n2", "received")).keys():
+            pass
+    assert [tag for tag in received if tag in tags] != tags
+    # The connection's smallest segment was short, so this arrives in many pieces.
+    assert await probes.ask("n1", "exchange", "s", str([*range(500)]), suite.PATIENCE_SECONDS)
+
+
+@check("message order")
+async def opening_a_held_link_delivers_what_waited(probes: Probes) -> None:
+    await probes.start("n1", "n2")
+    assert await probes.dials("n1", "s", "n2")
+    await probes.cluster.shape({("n1", "n2"): Shape(held=True)})
+    await probes.ask("n1", "send", probes.cluster.address("n2"), "waited", DATAGRAMS)
+    assert not await probes.ask("n1", "exchange", "s", str([*range(3000)]), suite.SILENCE_SECONDS)
+    await probes.cluster.shape({})
+    assert await probes.ask("n1", "exchange", "s", "after", suite.PATIENCE_SECONDS)
+    assert (await probes.ask("n2", "received")).get("waited") == DATAGRAMS
+
+
 @check("resets", name="a_reset_ends_the_streams_that_stand_and_no_others")
 async def reset_breaks_only_the_given_nodes_connections(probes: Probes) -> None:
     """Check that `reset` breaks the existing TCP connections between the given nodes, and no others."""

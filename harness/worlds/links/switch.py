@@ -1,4 +1,4 @@
-"""A user-space switch that shapes links when the kernel has no netem.
+"""A user-space switch that shapes links when the kernel has no netem, and holds messages.
 
 The switch is a child process. It reads the packets of shaped links from their senders' bridge ports, and
 writes them to their receivers' ports when they are due. The bridge drops its own copies of these packets, and
@@ -14,6 +14,8 @@ Rules
    corrupted gets its checksum computed here, so that the receiver detects the damage. If it is unsegmented,
    it is dropped.
 4. ARP is left to the bridge, as it is for cuts.
+5. A packet that is due on a held or trickling link waits at a gate (`links.message_gate`). It is delivered
+   before the request returns that cuts or opens its link.
 
 Each request is one line of JSON that replaces the whole configuration:
 `[[fields of Shape, [[input port, receiver's MAC address, output port], ...]], ...]`. The response is an empty
@@ -27,6 +29,7 @@ import errno
 import heapq
 import itertools
 import json
+import math
 import os
 import select
 import socket
@@ -38,6 +41,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, NoReturn
 
 from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.links.message_gate import MessageGates
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
@@ -136,6 +140,7 @@ class _PacketForwarder:
         self._waiting: list[tuple[float, int, _Link, bytes]] = []
         """A heap of the packets in flight, ordered by due time."""
         self._numbers = itertools.count()
+        self._gates = MessageGates[_Link](_HEADER_BYTES, _ETHERNET_BYTES)
 
     def replace_configuration(self, carried: Configuration) -> None:
         """Forward packets on the links in `carried` from now on, with the loss and delay that it specifies.
@@ -152,6 +157,9 @@ class _PacketForwarder:
                 there, _ = before.get(link, (model, ""))
                 # Keep the model of an unchanged link, so that new packets do not overtake queued ones.
                 self._models[link] = (there if there.shape == model.shape else model), receiver
+        shapes = {link: model.shape for link, (model, _) in self._models.items()}
+        for link, frame in self._gates.configure(shapes, time.monotonic()):
+            self._send_frame(before[link][1], frame)
         wanted: dict[str, set[bytes]] = {}
         for link in self._models:
             wanted.setdefault(link.sender, set()).add(link.receiver)
@@ -187,21 +195,29 @@ class _PacketForwarder:
             if model.shape.protocol and _parse_ip_protocol(frame) != PROTOCOLS[model.shape.protocol]:
                 continue
             for due, is_damaged in model.draw_arrivals(len(frame) - _HEADER_BYTES, now):
+                if is_damaged and model.shape.is_gated:
+                    continue  # the gate would repair its checksum
                 carried = _corrupt_frame(frame) if is_damaged else frame
                 if carried is not None:
                     heapq.heappush(self._waiting, (due, next(self._numbers), link, carried))
 
     def seconds_until_next_packet(self) -> float | None:
-        return max(0.0, self._waiting[0][0] - time.monotonic()) if self._waiting else None
+        due = min(self._waiting[0][0] if self._waiting else math.inf, self._gates.find_next_release_time())
+        return max(0.0, due - time.monotonic()) if due < math.inf else None
 
     def deliver_due_packets(self) -> None:
         now = time.monotonic()
         while self._waiting and self._waiting[0][0] <= now:
             _, _, link, frame = heapq.heappop(self._waiting)
-            _, port = self._models.get(link, (None, ""))
-            if port in self._receivers:
-                with suppress(OSError):  # the port is full, or gone: the packet is lost
-                    self._receivers[port].send(frame)
+            if link in self._models and not self._gates.try_holding(link, frame, now):
+                self._send_frame(self._models[link][1], frame)
+        for link, frame in self._gates.release_due_frames(now):
+            self._send_frame(self._models[link][1], frame)
+
+    def _send_frame(self, port: str, frame: bytes) -> None:
+        if port in self._receivers:
+            with suppress(OSError):  # the port is full, or gone: the packet is lost
+                self._receivers[port].send(frame)
 
 
 def _parse_ip_protocol(frame: bytes) -> int | None:

@@ -22,6 +22,8 @@ class HostLimitations(NamedTuple):
     """Why disk and power faults are unavailable, or None."""
     resets: str | None
     """Why connection resets are unavailable, or None."""
+    holds: str | None = None
+    """Why messages cannot be held, or None."""
 
 
 def find_limitations(own_clock_: bool) -> HostLimitations:
@@ -32,7 +34,11 @@ def find_limitations(own_clock_: bool) -> HostLimitations:
     """
     clocks = own_clock.why_unavailable() if own_clock_ else vdso.why_unavailable()
     return HostLimitations(
-        list(shaping.why_unavailable()), clocks, fuse.why_unavailable(), reset.why_unavailable()
+        list(shaping.why_unavailable()),
+        clocks,
+        fuse.why_unavailable(),
+        reset.why_unavailable(),
+        shaping.explain_why_messages_cannot_be_held(),
     )
 
 

@@ -121,6 +121,7 @@ class Ssh:
                 (CLOCK_CAPABILITIES, lacking.clocks),
                 (DISK_CAPABILITIES, lacking.disks),
                 (RESET_CAPABILITIES, lacking.resets),
+                ({"message order"}, lacking.holds),
             )
             if why is not None
             for capability in capabilities
@@ -199,6 +200,8 @@ def _find_extra_capabilities(lacking: Iterable[HostLimitations], own_clocks: boo
     """
     items = list(lacking)
     shapes = SHAPE_CAPABILITIES if all(len(one.links) < shaping.MECHANISMS for one in items) else frozenset()
+    if any(one.holds is not None for one in items):
+        shapes -= {"message order"}
     own = HOST_CLOCK_CAPABILITIES if own_clocks else CLOCK_CAPABILITIES
     clocks = own if all(one.clocks is None for one in items) else frozenset()
     disks = DISK_CAPABILITIES if all(one.disks is None for one in items) else frozenset()

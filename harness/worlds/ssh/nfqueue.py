@@ -3,12 +3,17 @@
 iptables rules put outgoing packets into a queue by destination address, with one queue per shape. The kernel
 reports each packet over netlink (linux/netfilter/nfnetlink_queue.h), and holds it until a thread here sends a
 verdict. If this process exits, the held packets are lost and the rules let all others pass.
+
+A packet on a held or trickling link is dropped, and its contents wait at a gate (`links.message_gate`). They
+are sent through a raw socket.
 """
 
 from __future__ import annotations
 
 import heapq
+import ipaddress
 import itertools
+import math
 import select
 import socket
 import struct
@@ -19,6 +24,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.links.message_gate import MessageGates
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.ssh import iptables
@@ -27,7 +33,9 @@ _PLACE = ("splitbrain_queues", "mangle", "POSTROUTING")
 _QUEUES = range(0x5B11, 0x5B20)
 """The queue numbers, chosen so that other programs are unlikely to use them."""
 _COPY = 0x5B11
-"""The packet mark on duplicates, which keeps them from being queued again."""
+"""The packet mark on duplicates and released packets, which keeps them from being queued again."""
+_GATE_POLL_SECONDS = 0.002
+"""How soon the thread notices that a held link has begun to trickle."""
 
 _PACKETS_MAX = 100_000
 """The packet limit of a queue. It is high because overflow would cause loss that no fault asked for."""
@@ -56,8 +64,8 @@ class _HeldPacket(NamedTuple):
     """The kernel's id of the packet in its queue."""
     wrong: bytes | None
     """The corrupted contents that replace the packet's, or None."""
-    copy: bytes | None
-    """The contents to send as a duplicate, or None if this releases the original."""
+    content: bytes
+    is_duplicate: bool
 
 
 class NfqueueShaper:
@@ -79,6 +87,10 @@ class NfqueueShaper:
         self._kernel = _bind_queues()
         self._waiting: list[_HeldPacket] = []
         self._numbers = itertools.count()
+        self._gates = MessageGates[bytes]()
+        """The gates, by destination address."""
+        self._has_gated_link = False
+        self._gate_lock = threading.Lock()
         self._chain = iptables.Chain(*_PLACE, ports)
         self._thread = threading.Thread(target=self._run_packet_loop, daemon=True)
         self._thread.start()
@@ -96,6 +108,16 @@ class NfqueueShaper:
             protocol = f"-p {shape['protocol']} " if shape["protocol"] else ""
             hold = f"{protocol}-m mark ! --mark {_COPY} -j NFQUEUE --queue-num {queue} --queue-bypass"
             rules += [(one, f"-d {one} {hold}") for addresses in receivers for one in addresses]
+        by_address = {
+            ipaddress.ip_address(one).packed: Shape(**shape)
+            for shape, receivers in shapes
+            for addresses in receivers
+            for one in addresses
+        }
+        with self._gate_lock:
+            self._has_gated_link = any(shape.is_gated for shape in by_address.values())
+            for _, packet in self._gates.configure(by_address, time.monotonic()):
+                _send_raw_packet(packet)
         self._chain.set_rules(rules)
         if not self._thread.is_alive():
             raise OSError("the thread that delays packets has exited, so links were not shaped")
@@ -104,12 +126,22 @@ class NfqueueShaper:
         linux.minimize_timer_slack()
         with self._kernel:
             while True:
-                left = max(0.0, self._waiting[0].due - time.monotonic()) if self._waiting else None
-                ready, _, _ = select.select([self._kernel], [], [], left)
+                ready, _, _ = select.select([self._kernel], [], [], self._compute_seconds_to_sleep())
                 if ready:
                     self._handle_packet(self._kernel.recv(_MESSAGE_BYTES_MAX))
-                while self._waiting and self._waiting[0].due <= time.monotonic():
-                    self._release_packet(heapq.heappop(self._waiting))
+                with self._gate_lock:
+                    while self._waiting and self._waiting[0].due <= time.monotonic():
+                        self._release_packet(heapq.heappop(self._waiting))
+                    for _, packet in self._gates.release_due_frames(time.monotonic()):
+                        _send_raw_packet(packet)
+
+    def _compute_seconds_to_sleep(self) -> float | None:
+        now = time.monotonic()
+        due = self._waiting[0].due if self._waiting else math.inf
+        with self._gate_lock:
+            if self._has_gated_link:
+                due = min(due, self._gates.find_next_release_time(), now + _GATE_POLL_SECONDS)
+        return max(0.0, due - now) if due < math.inf else None
 
     def _handle_packet(self, message: bytes) -> None:
         kind, attributes = _parse_message(message)
@@ -119,7 +151,7 @@ class NfqueueShaper:
         packet = int.from_bytes(attributes[_PACKET_HEADER][:4])
         content = attributes[_PAYLOAD]
         six = content[0] >> 4 == 6
-        link, shape = (queue, content[24:40] if six else content[16:20]), self._shapes[queue]
+        link, shape = (queue, _parse_destination(content)), self._shapes[queue]
         if (model := self._models.get(link)) is None or model.shape != shape:
             model = self._models[link] = LinkModel(shape)
         arrivals = model.draw_arrivals(len(content), time.monotonic())
@@ -130,15 +162,17 @@ class NfqueueShaper:
         if not arrivals:
             self._send_verdict(queue, packet, _DROP)
         for i, (due, _) in enumerate(arrivals):
-            held = _HeldPacket(due, next(self._numbers), queue, packet, wrong, content if i else None)
+            held = _HeldPacket(due, next(self._numbers), queue, packet, wrong, content, is_duplicate=i > 0)
             heapq.heappush(self._waiting, held)
 
     def _release_packet(self, held: _HeldPacket) -> None:
-        if held.copy is None:
-            self._send_verdict(held.queue, held.packet, _ACCEPT, held.wrong)
-        else:
-            with suppress(OSError):  # the route is gone
-                _send_duplicate_packet(held.copy)
+        link = _parse_destination(held.content)
+        # The gate would repair the checksum of a corrupted packet, which its receiver drops anyway.
+        is_gated = held.wrong is None and self._gates.try_holding(link, held.content, time.monotonic())
+        if not held.is_duplicate:
+            self._send_verdict(held.queue, held.packet, _DROP if is_gated else _ACCEPT, held.wrong)
+        elif not is_gated:
+            _send_raw_packet(held.content)
 
     def _send_verdict(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:
         """Tell the kernel whether to accept or drop (`verdict`) the queued packet with the id `packet`.
@@ -168,13 +202,16 @@ def remove_rules() -> None:
     iptables.remove(*_PLACE)
 
 
-def _send_duplicate_packet(packet: bytes) -> None:
-    """Send a complete IP packet through a raw socket, marked as a duplicate."""
-    six = packet[0] >> 4 == 6
-    family, address = (socket.AF_INET6, packet[24:40]) if six else (socket.AF_INET, packet[16:20])
-    with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as sock:
+def _parse_destination(packet: bytes) -> bytes:
+    return packet[24:40] if packet[0] >> 4 == 6 else packet[16:20]
+
+
+def _send_raw_packet(packet: bytes) -> None:
+    """Send a complete IP packet through a raw socket, past the queues. It is lost if its route is gone."""
+    family = socket.AF_INET6 if packet[0] >> 4 == 6 else socket.AF_INET
+    with suppress(OSError), socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as sock:
         sock.setsockopt(socket.SOL_SOCKET, _SO_MARK, _COPY)
-        sock.sendto(packet, (socket.inet_ntop(family, address), 0))
+        sock.sendto(packet, (socket.inet_ntop(family, _parse_destination(packet)), 0))
 
 
 def _bind_queues() -> socket.socket:

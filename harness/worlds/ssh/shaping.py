@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
@@ -33,17 +33,25 @@ def why_unavailable() -> Sequence[str]:
     """Test whether this host can delay and drop packets, and return a reason for each method that fails.
 
     netem is tested first. If it works, the result is empty. Otherwise the fallback, netfilter queues, is
-    tested too, so two reasons mean that neither works. The tests run in a child process with a private
-    network namespace.
+    tested too, so two reasons mean that neither works.
     """
+    return _test_mechanisms(netem.why_unavailable, nfqueue.why_unavailable)
+
+
+def explain_why_messages_cannot_be_held() -> str | None:
+    """Return why this host has no netfilter queues, or None. netem cannot hold messages."""
+    return next(iter(_test_mechanisms(nfqueue.why_unavailable)), None)
+
+
+def _test_mechanisms(*tests: Callable[[], str | None]) -> Sequence[str]:
+    """Run `tests` in a private network namespace until one passes. Return the reasons of those before it."""
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        found: list[str | None] = ["the test for it failed"] * MECHANISMS
+        found: list[str | None] = ["the test for it failed"] * len(tests)
         try:
             linux.unshare(linux.CLONE_NEWNET)
-            reasons = (missing() for missing in (netem.why_unavailable, nfqueue.why_unavailable))
-            found = list(takewhile(bool, reasons))
+            found = list(takewhile(bool, (test() for test in tests)))
         finally:
             os.write(write, json.dumps(found).encode())
             os._exit(0)

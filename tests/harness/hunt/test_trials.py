@@ -219,6 +219,20 @@ def test_disks_stall_only_where_the_world_can_stall_them():
     assert stalls and all(one.duration >= 0.7 for one in stalls)
 
 
+def test_messages_are_held_only_where_the_world_can_hold_them():
+    def draw_holds(space):
+        options = parse_options([], "hunt")
+        draws = [draw_faults(space, options, 3, TrialStatistics(), Random(seed)) for seed in range(100)]
+        return {name.partition("+")[0] for one in draws for name in one.names if "held" in name}
+
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    assert draw_holds(space) == set()
+    assert draw_holds(replace_field(space, can_hold_messages=True)) == {
+        "pause:held-leader",
+        "network:held=true",
+    }
+
+
 def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
     declare(leader=System.leader)
     space = build_trial_space([*OWN, "--workload=set"])

@@ -1,0 +1,207 @@
+"""Holds the packets of a link, and releases them in a random order (`Shape.held` and `Shape.trickle_ms`).
+
+`links.switch` and `ssh.nfqueue` both pass their packets through `MessageGates`.
+
+Rules
+-----
+1. Each TCP connection has its own queue, so its bytes keep their order. All other packets of a link share one
+   queue, which is released in a random order.
+2. Each queue releases one piece after each random gap, independently of the others.
+3. TCP merges the messages that it could not send. A merged segment is therefore split into pieces of the size
+   of the connection's smallest segment, which is about one message.
+4. Segments without data pass at once, so that holding one direction does not stall the other.
+5. Nothing is acknowledged on the receiver's behalf. TCP therefore recovers from any packet that is dropped
+   here: a retransmission of held data, or a packet that finds its queue full.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import struct
+from collections import deque
+from collections.abc import Hashable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Generic, NamedTuple, TypeVar
+
+from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
+
+QUEUE_PACKETS_MAX = 1000
+PIECE_BYTES_MIN = 32
+PIECE_BYTES_MAX = 1200
+"""The longest payload of a piece. With its headers, it fits IPv6's smallest MTU."""
+
+_FIN, _SYN = 0x01, 0x02
+_SEQUENCE_SPACE = 1 << 32
+
+_Link = TypeVar("_Link", bound=Hashable)
+
+
+class _Segment(NamedTuple):
+    """A TCP segment."""
+
+    ip_header: bytes
+    tcp_header: bytes
+    payload: bytes
+
+    @classmethod
+    def parse(cls, packet: bytes) -> _Segment | None:
+        """Return the segment in an IP packet, or None if the packet is not TCP."""
+        if len(packet) < 40 or packet[0] >> 4 not in (4, 6):
+            return None
+        is_ipv6 = packet[0] >> 4 == 6
+        tcp = 40 if is_ipv6 else 4 * (packet[0] & 0xF)
+        if packet[6 if is_ipv6 else 9] != PROTOCOLS["tcp"] or len(packet) < tcp + 20:
+            return None
+        payload = tcp + 4 * (packet[tcp + 12] >> 4)
+        # Ethernet pads short packets. The length is 0 if the packet is too long for the field.
+        length = int.from_bytes(packet[4:6] if is_ipv6 else packet[2:4])
+        end = length + 40 * is_ipv6 if length else len(packet)
+        return cls(packet[:tcp], packet[tcp:payload], packet[payload:end])
+
+    @property
+    def addresses(self) -> bytes:
+        return self.ip_header[8:40] if self.ip_header[0] >> 4 == 6 else self.ip_header[12:20]
+
+    @property
+    def sequence(self) -> int:
+        return int.from_bytes(self.tcp_header[4:8])
+
+    @property
+    def length(self) -> int:
+        """The number of sequence numbers that the payload and a FIN take."""
+        return len(self.payload) + (self.tcp_header[13] & _FIN)
+
+    def split(self, size: int) -> tuple[_Segment, _Segment]:
+        """Return a segment with the first `size` bytes, and one with the rest and any FIN."""
+        first, rest = bytearray(self.tcp_header), bytearray(self.tcp_header)
+        first[13] &= ~_FIN
+        rest[4:8] = ((self.sequence + size) % _SEQUENCE_SPACE).to_bytes(4)
+        return (
+            _Segment(self.ip_header, bytes(first), self.payload[:size]),
+            _Segment(self.ip_header, bytes(rest), self.payload[size:]),
+        )
+
+    def encode(self) -> bytes:
+        """Return the IP packet, with its lengths and checksums."""
+        ip, tcp = bytearray(self.ip_header), bytearray(self.tcp_header + self.payload)
+        if ip[0] >> 4 == 6:
+            ip[4:6] = len(tcp).to_bytes(2)
+        else:
+            ip[2:4], ip[10:12] = (len(ip) + len(tcp)).to_bytes(2), bytes(2)
+            ip[10:12] = compute_checksum(ip)
+        tcp[16:18] = bytes(2)
+        tcp[16:18] = compute_checksum(self.addresses + struct.pack("!HH", PROTOCOLS["tcp"], len(tcp)) + tcp)
+        return bytes(ip + tcp)
+
+
+def compute_checksum(data: bytes | bytearray) -> bytes:
+    """Return the Internet checksum (RFC 1071) of data that is not all zeros."""
+    # 0x10000 is 1 modulo 0xFFFF, so this is the ones' complement sum of the 16-bit words.
+    return (-int.from_bytes(data + bytes(len(data) % 2)) % 0xFFFF).to_bytes(2)
+
+
+@dataclass(slots=True)
+class _DatagramQueue:
+    """The held packets of a link that are not TCP."""
+
+    items: list[bytes] = field(default_factory=list)
+    due: float = math.inf
+
+    def add(self, frame: bytes) -> None:
+        if len(self.items) < QUEUE_PACKETS_MAX:
+            self.items.append(frame)
+
+    def pop_piece(self, *, is_flushing: bool) -> bytes:
+        return self.items.pop(0 if is_flushing else random.randrange(len(self.items)))
+
+
+@dataclass(slots=True)
+class _ConnectionQueue:
+    """The held segments of one direction of a TCP connection."""
+
+    prefix: bytes
+    """The bytes that precede the IP packet in each released frame."""
+    items: deque[_Segment] = field(default_factory=deque)
+    due: float = math.inf
+    piece_bytes: int = PIECE_BYTES_MAX
+
+    def add(self, segment: _Segment) -> None:
+        if len(self.items) >= QUEUE_PACKETS_MAX or any(_is_part_of(segment, one) for one in self.items):
+            return
+        self.items.append(segment)
+        if segment.payload:
+            self.piece_bytes = max(PIECE_BYTES_MIN, min(self.piece_bytes, len(segment.payload)))
+
+    def pop_piece(self, *, is_flushing: bool) -> bytes:
+        segment, size = self.items.popleft(), PIECE_BYTES_MAX if is_flushing else self.piece_bytes
+        if len(segment.payload) > size:
+            segment, rest = segment.split(size)
+            self.items.appendleft(rest)
+        return self.prefix + segment.encode()
+
+
+def _is_part_of(segment: _Segment, other: _Segment) -> bool:
+    return (segment.sequence - other.sequence) % _SEQUENCE_SPACE + segment.length <= other.length
+
+
+class MessageGates(Generic[_Link]):
+    """The packets that wait on held and trickling links. Times are those of `time.monotonic`."""
+
+    def __init__(self, offload_bytes: int = 0, link_header_bytes: int = 0) -> None:
+        """A frame has a header that describes its offloads, a link-layer header, and an IP packet."""
+        self._offload_bytes = offload_bytes
+        self._ip_offset = offload_bytes + link_header_bytes
+        self._shapes: Mapping[_Link, Shape] = {}
+        self._queues: dict[tuple[_Link, bytes], _ConnectionQueue | _DatagramQueue] = {}
+
+    def configure(self, shapes: Mapping[_Link, Shape], now: float) -> list[tuple[_Link, bytes]]:
+        """Set the shapes of all links. Return the frames that waited on links which are now open."""
+        self._shapes = {link: shape for link, shape in shapes.items() if shape.is_gated}
+        flushed = []
+        for (link, connection), queue in list(self._queues.items()):
+            if link in self._shapes:
+                self._schedule_next_piece(link, queue, now)
+                continue
+            while queue.items:
+                flushed.append((link, queue.pop_piece(is_flushing=True)))
+            del self._queues[link, connection]
+        return flushed
+
+    def try_holding(self, link: _Link, frame: bytes, now: float) -> bool:
+        """Take the frame and return True, or return False if the caller should deliver it now."""
+        if link not in self._shapes:
+            return False
+        segment = _Segment.parse(frame[self._ip_offset :])
+        if segment is None:
+            queue = self._queues.setdefault((link, b""), _DatagramQueue())
+            assert isinstance(queue, _DatagramQueue)
+            queue.add(frame)
+        elif not segment.length or segment.tcp_header[13] & _SYN:
+            return False
+        else:
+            # A piece has complete checksums, and needs no offload.
+            prefix = bytes(self._offload_bytes) + frame[self._offload_bytes : self._ip_offset]
+            connection = segment.addresses + segment.tcp_header[:4]
+            queue = self._queues.setdefault((link, connection), _ConnectionQueue(prefix))
+            assert isinstance(queue, _ConnectionQueue)
+            queue.add(segment)
+        if queue.due == math.inf:
+            self._schedule_next_piece(link, queue, now)
+        return True
+
+    def release_due_frames(self, now: float) -> Iterator[tuple[_Link, bytes]]:
+        """Yield one piece from each queue whose gap has passed."""
+        due = [(link, queue) for (link, _), queue in self._queues.items() if queue.due <= now]
+        for link, queue in sorted(due, key=lambda item: item[1].due):
+            yield link, queue.pop_piece(is_flushing=False)
+            self._schedule_next_piece(link, queue, now)
+
+    def find_next_release_time(self) -> float:
+        """Return when the next piece is due, or infinity."""
+        return min((queue.due for queue in self._queues.values()), default=math.inf)
+
+    def _schedule_next_piece(self, link: _Link, queue: _ConnectionQueue | _DatagramQueue, now: float) -> None:
+        shape = self._shapes[link]
+        is_waiting = shape.held or not queue.items
+        queue.due = math.inf if is_waiting else now + random.expovariate(1000 / shape.trickle_ms)

@@ -1,0 +1,72 @@
+"""Message faults: hold the traffic on some links, and release it in a random order.
+
+`network:held` and `pause:held-leader` use them. Any TCP network may do the same: messages are late, and
+those of different connections overtake each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from splitbrain.harness.test import Environment
+from splitbrain.harness.worlds import ORDINARY, Link, Shape
+
+_LEAD_IN = Shape(trickle_ms=2.0)
+_LEAD_IN_SECONDS = 0.05
+_GAPS_MS = (1.0, 3.0, 3.0, 8.0)
+"""The mean time between two pieces of a connection. The receiver needs time to act on each."""
+_RELEASED_PIECES = 40
+"""About how many pieces of each connection are released singly, before the rest follows at once."""
+
+
+class MessageHold:
+    """The hold that one nemesis has on some links."""
+
+    def __init__(self, owner: str) -> None:
+        self._owner = owner
+        self.links: Sequence[Link] = ()
+
+    async def start(self, environment: Environment, links: Sequence[Link]) -> None:
+        """Hold `links`, in addition to those that are held already."""
+        # On a fast link, hardly any message is in flight at a given moment. Slowing it first catches some.
+        held = dict.fromkeys(self.links, Shape(held=True))
+        await set_link_shapes(environment, self._owner, dict.fromkeys(links, _LEAD_IN) | held)
+        await asyncio.sleep(_LEAD_IN_SECONDS)
+        self.links = [*dict.fromkeys([*self.links, *links])]
+        await set_link_shapes(environment, self._owner, dict.fromkeys(self.links, Shape(held=True)))
+
+    async def release(self, environment: Environment) -> None:
+        """Release the held messages piece by piece, and then open the links."""
+        if not self.links:
+            return
+        gap_ms = environment.random.choice(_GAPS_MS)
+        await set_link_shapes(environment, self._owner, dict.fromkeys(self.links, Shape(trickle_ms=gap_ms)))
+        await asyncio.sleep(_RELEASED_PIECES * gap_ms / 1000)
+        await set_link_shapes(environment, self._owner, {})
+        self.links = ()
+
+
+async def set_link_shapes(environment: Environment, owner: str, shapes: Mapping[Link, Shape]) -> None:
+    """Replace the shapes that `owner` has set. Those of other owners and the WAN's latency remain."""
+    environment.link_shapes[owner] = shapes
+    merged = environment.options.distances()
+    for layer in environment.link_shapes.values():
+        for link, shape in layer.items():
+            merged[link] = _combine_shapes(merged.get(link, ORDINARY), shape)
+    await environment.cluster.shape(merged)
+
+
+def _combine_shapes(first: Shape, second: Shape) -> Shape:
+    """Return the shape of a link that has both. At most one of them may do more than delay and hold."""
+    is_plain = replace(second, latency_ms=0.0, held=False, trickle_ms=0.0) == ORDINARY
+    base = first if is_plain else second
+    if base.protocol and (second if is_plain else first).is_gated:
+        base = ORDINARY  # a shape of one protocol would let the other pass the hold
+    return replace(
+        base,
+        latency_ms=first.latency_ms + second.latency_ms,
+        held=first.held or second.held,
+        trickle_ms=max(first.trickle_ms, second.trickle_ms),
+    )
