@@ -28,15 +28,7 @@ snapCount=20
 snapshot.compression.method=gz
 """
 JAVA = ["java", "-XX:-UsePerfData", "-cp", sys.argv[1]]
-SLOW_DELETES = [
-    "strace",
-    "-f",
-    "--seccomp-bpf",
-    "-o",
-    "trace",
-    "--trace=unlink",
-    "--inject=unlink:delay_exit=20s",
-]
+SLOW_DELETES = ["strace", "-fo", "trace", "--seccomp-bpf", "--trace=unlink", "--inject=unlink:delay_exit=20s"]
 
 
 @contextmanager
