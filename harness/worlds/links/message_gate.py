@@ -6,7 +6,8 @@ Rules
 -----
 1. Each TCP connection has its own queue, so its bytes keep their order. All other packets of a link share one
    queue, which is released in a random order.
-2. Each queue releases one piece after each random gap, independently of the others.
+2. Each queue releases one piece after each random gap, independently of the others. After a hold, each also
+   starts at a random time. Otherwise one queue would seldom get more than a few pieces ahead of another.
 3. TCP merges the messages that it could not send. A merged segment is therefore split into pieces of the size
    of the connection's smallest segment, which is about one message.
 4. Segments without data pass at once, so that holding one direction does not stall the other.
@@ -27,6 +28,8 @@ from typing import Generic, NamedTuple, TypeVar
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
 QUEUE_PACKETS_MAX = 1000
+START_GAPS_MAX = 24
+"""The latest start of a queue after a hold, in mean gaps."""
 PIECE_BYTES_MIN = 32
 PIECE_BYTES_MAX = 1200
 """The longest payload of a piece. With its headers, it fits IPv6's smallest MTU."""
@@ -161,7 +164,8 @@ class MessageGates(Generic[_Link]):
         flushed = []
         for (link, connection), queue in list(self._queues.items()):
             if link in self._shapes:
-                self._schedule_next_piece(link, queue, now)
+                start_ms = random.uniform(0, START_GAPS_MAX) * self._shapes[link].trickle_ms
+                self._schedule_next_piece(link, queue, now + start_ms / 1000)
                 continue
             while queue.items:
                 flushed.append((link, queue.pop_piece(is_flushing=True)))
