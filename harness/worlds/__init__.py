@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast, runtime_checkable
 
 from splitbrain.harness.errors import ClientError as ClientError
+from splitbrain.harness.worlds.file_calls import FileCallCount, SyscallFault
 from splitbrain.harness.worlds.resources import NO_LIMITS as NO_LIMITS
 from splitbrain.harness.worlds.resources import ResourceLimits as ResourceLimits
 from splitbrain.harness.worlds.shapes import ORDINARY as ORDINARY
@@ -71,6 +72,9 @@ CAPABILITIES: Mapping[str, str] = {
     "read-only disk": "make a node's disk read-only",
     "rotten disk": "change what a node's disk holds",
     "misdirected disk": "write a sector to the wrong place on a node's disk",
+    "write trap": "hold, fail or kill at a write to a file",
+    "sync trap": "hold, fail or kill at a sync of a file",
+    "rename trap": "hold, fail or kill at a rename of a file",
 }
 """Every capability that a world can declare, with its description."""
 
@@ -425,6 +429,42 @@ class AuditableCluster(Protocol):
 
     async def is_paused(self, node: str) -> bool | None:
         """Return whether the node's process is stopped, or None if that cannot be determined."""
+        ...
+
+
+@runtime_checkable
+class SyscallFaultCluster(Protocol):
+    """A cluster that can hold, fail or kill at a system call on a file in a node's `data` directory.
+
+    It watches the calls whose capability it has (`file_calls.CAPABILITY_BY_CALL`), in each node's main
+    process and its descendants.
+    """
+
+    async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
+        """Return how often the node has made each watched call on each class of files."""
+        ...
+
+    async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
+        """Set the node's one fault, which fires at most once. If the node is down, it waits for the start.
+
+        An exit that the fault causes is expected. A pause, or a request about the clock, ends a hold early.
+        Raises InjectionError if the call is not watched.
+        """
+        ...
+
+    async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
+        """End the node's latest fault and its hold. Return what it did, or None if it never fired.
+
+        The result has the `syscall`, the file's `path`, and the seconds `after` arming at which it fired.
+        Where they apply, it also has the seconds that the call was `held`, and `killed`.
+        """
+        ...
+
+    def has_syscall_fault(self, node: str) -> bool:
+        """Return whether a fault was armed on the node, and not disarmed since. It may have fired.
+
+        `kill`, `stop` and `power_off` disarm it, so their caller decides when the node starts again.
+        """
         ...
 
 

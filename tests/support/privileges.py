@@ -32,6 +32,16 @@ def require_fuse():
         pytest.skip(why)
 
 
+def require_syscall_faults():
+    """Skip unless the netns world can watch system calls, which depends on the kernel and not on the user."""
+    __tracebackhide__ = True
+    from splitbrain.harness.worlds.netns.cluster import Netns
+
+    world = Netns()
+    if (why := world.missing() or world.forbidden().get("write trap")) is not None:
+        pytest.skip(why)
+
+
 def _fuse_missing():
     from splitbrain.harness.worlds.netns.cluster import Netns
 

@@ -19,7 +19,7 @@ in which direction packets are lost. Where only waiting can show that nothing ha
 `SILENCE_SECONDS`.
 """
 
-from splitbrain.harness.worlds.conformance import clients, links, machines, processes
+from splitbrain.harness.worlds.conformance import clients, links, machines, processes, syscalls
 from splitbrain.harness.worlds.conformance.suite import CHECKS, DAEMON_PORT, PROBE, Check, Probes, checks_of
 
 __all__ = [
@@ -33,4 +33,5 @@ __all__ = [
     "links",
     "machines",
     "processes",
+    "syscalls",
 ]

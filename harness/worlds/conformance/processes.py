@@ -8,12 +8,15 @@ from collections.abc import Awaitable, Callable
 from splitbrain.harness.worlds import (
     CAPABILITIES,
     NO_LIMITS,
+    Cluster,
     Exit,
     InjectionError,
     ResourceLimits,
     SetupError,
     Shape,
     Skew,
+    SyscallFaultCluster,
+    make_unsupported_error,
 )
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import (
@@ -27,6 +30,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     check,
     exchange,
 )
+from splitbrain.harness.worlds.file_calls import ANY_FILE, CAPABILITY_BY_CALL, Call, SyscallFault
 
 # --- Processes
 
@@ -225,10 +229,19 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "read-only disk": lambda: cluster.set_disk("n1", "read-only"),
         "rotten disk": lambda: await_and_discard(cluster.rot("n1", "any")),
         "misdirected disk": lambda: await_and_discard(cluster.misdirect("n1", "any")),
+        "write trap": lambda: _arm_syscall_fault(cluster, "write"),
+        "sync trap": lambda: _arm_syscall_fault(cluster, "sync"),
+        "rename trap": lambda: _arm_syscall_fault(cluster, "rename"),
     }
     assert attempts.keys() == CAPABILITIES.keys()
     for capability in CAPABILITIES.keys() - cluster.capabilities:
         await assert_raises((SetupError, InjectionError), attempts[capability]())
+
+
+async def _arm_syscall_fault(cluster: Cluster, call: Call) -> None:
+    if not isinstance(cluster, SyscallFaultCluster):
+        raise make_unsupported_error(cluster, CAPABILITY_BY_CALL[call])
+    await cluster.arm_syscall_fault("n1", SyscallFault(call, ANY_FILE, 1, "kill"))
 
 
 # --- Kill

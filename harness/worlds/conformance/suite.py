@@ -127,6 +127,20 @@ def sync():
     except OSError as error:
         return errno.errorcode[error.errno]
 
+def write(text):
+    # Unlike `append`, it does not try again after an error.
+    try:
+        with open("data/kept", "ab", buffering=0) as file:
+            file.write(text.encode())
+    except OSError as error:
+        return errno.errorcode[error.errno]
+
+def rename(old, new):
+    try:
+        os.rename(f"data/{old}", f"data/{new}")
+    except OSError as error:
+        return errno.errorcode[error.errno]
+
 def allocate(megabytes):
     try:
         bytearray(megabytes << 20)
@@ -150,6 +164,8 @@ OPERATIONS = {
     "environment": os.environ.get,
     "append": append,
     "sync": sync,
+    "write": write,
+    "rename": rename,
     "read": read,
     "allocate": allocate,
     "continuations": lambda: continuations,

@@ -21,6 +21,7 @@ from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
 from splitbrain.harness.worlds.docker.engine import HUB, RUN, Engine
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd
 from splitbrain.harness.worlds.real import dial_guard
@@ -46,6 +47,8 @@ class _SupportedFeatures(NamedTuple):
     """Why clock faults are unavailable, or None."""
     resets_missing: str | None
     """Why connection resets are unavailable, or None."""
+    syscalls_missing: str | None
+    """Why faults at system calls are unavailable, or None."""
 
 
 _probed: dict[str, _SupportedFeatures] = {}
@@ -115,6 +118,7 @@ class Docker:
             | CORRUPTION_CAPABILITIES
             | RESOURCE_CAPABILITIES
             | RESET_CAPABILITIES
+            | SYSCALL_CAPABILITIES
         ) - self.forbidden().keys()
 
     def forbidden(self) -> Mapping[str, str]:
@@ -131,10 +135,14 @@ class Docker:
             missing.append(
                 (RESOURCE_CAPABILITIES, f"{whose} what they have: `docker update` gives them less")
             )
+            missing.append(
+                (SYSCALL_CAPABILITIES, "a container that already runs cannot get a seccomp filter")
+            )
         else:
             missing += [
                 (CLOCK_CAPABILITIES, probed.clocks_missing),
                 (DISK_CAPABILITIES, self._why_no_disk_faults()),
+                (SYSCALL_CAPABILITIES, probed.syscalls_missing),
             ]
         return {ability: why for abilities, why in missing if why is not None for ability in abilities}
 
@@ -210,6 +218,7 @@ class Docker:
             disks = bool(self.needed & DISK_CAPABILITIES)
             cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
             cluster.has_default_image = named is None
+            cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         else:
             cluster = AdoptedCluster(engine, own, run_name, nodes, directory, containers)
         try:

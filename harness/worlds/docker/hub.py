@@ -42,7 +42,7 @@ from splitbrain.harness.worlds.links import netem, reset
 from splitbrain.harness.worlds.links.bridge import Bridge, Port, describe_traffic_shaper
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.links.switch import Switch
-from splitbrain.harness.worlds.node import framing
+from splitbrain.harness.worlds.node import framing, syscalls
 
 _TABLE = "splitbrain_"
 """The prefix of the name of a run's nftables table."""
@@ -60,7 +60,12 @@ def main() -> None:
         case ["disks"]:
             sys.stdout.write(f"{json.dumps(fuse.why_unavailable())}\n")
         case ["probe"]:
-            found = [describe_traffic_shaper(), vdso.why_unavailable(), reset.why_unavailable()]
+            found = [
+                describe_traffic_shaper(),
+                vdso.why_unavailable(),
+                reset.why_unavailable(),
+                syscalls.why_unavailable(),
+            ]
             sys.stdout.write(f"{json.dumps(found)}\n")
         case [name]:
             os.makedirs(faults.DIRECTORY)

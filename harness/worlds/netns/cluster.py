@@ -30,6 +30,7 @@ from weakref import WeakSet
 from splitbrain import ROOT
 from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, linux, shapes
 from splitbrain.harness.worlds.catalogue import WORLDS
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
@@ -89,7 +90,7 @@ class Netns:
         forbidden = self.forbidden()
         return frozenset(
             ability
-            for ability in CLOCK_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES
+            for ability in CLOCK_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES | SYSCALL_CAPABILITIES
             if ability not in forbidden
         )
 
@@ -101,6 +102,7 @@ class Netns:
                 (CLOCK_CAPABILITIES, probed.clocks_missing),
                 (DISK_CAPABILITIES, probed.disks_missing),
                 (RESET_CAPABILITIES, probed.resets_missing),
+                (SYSCALL_CAPABILITIES, probed.syscalls_missing),
             )
             if why is not None
             for ability in abilities
@@ -119,6 +121,7 @@ class Netns:
                 f"a netns cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
             )
         cluster = NetnsCluster(nodes, directory, disks=bool(self.needed & DISK_CAPABILITIES))
+        cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         try:
             await cluster._boot()
         except BaseException:
@@ -139,6 +142,8 @@ class _SupportedFeatures(NamedTuple):
     """Why disk and power faults are unavailable, or None."""
     resets_missing: str | None = None
     """Why connection resets are unavailable, or None."""
+    syscalls_missing: str | None = None
+    """Why faults at system calls are unavailable, or None."""
 
 
 def _require_netns_support() -> _SupportedFeatures:

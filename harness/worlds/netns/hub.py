@@ -116,6 +116,7 @@ def _report_supported_features() -> NoReturn:
     from splitbrain.harness.worlds.disk import fuse
     from splitbrain.harness.worlds.links import reset
     from splitbrain.harness.worlds.links.bridge import describe_traffic_shaper
+    from splitbrain.harness.worlds.node import syscalls
 
     with _suspend_auto_reaping():
         found = [
@@ -123,6 +124,7 @@ def _report_supported_features() -> NoReturn:
             vdso.why_unavailable(),
             fuse.why_unavailable(),
             reset.why_unavailable(),
+            syscalls.why_unavailable(),
         ]
     print(json.dumps(found))  # noqa: T201
     sys.exit(0)

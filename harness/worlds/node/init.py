@@ -14,7 +14,7 @@ Rules
 Each message is one JSON object in one SEQPACKET datagram:
 
     {"op": "spawn", "id": 7, "argv": [...], "env": {...}, "user": name or null,
-     "alone": whether to kill all other processes first}
+     "alone": whether to kill all other processes first, "watch": the calls to watch, such as ["sync"]}
                                       + two file descriptors, its stdout and stderr
     {"op": "terminate", "id": 7}      SIGTERM to that process
     {"op": "kill", "id": 7}           SIGKILL to that process and its process group
@@ -26,6 +26,10 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
                                       returns the connections that were reset (`links.reset`)
     {"op": "is paused", "id": 7}      returns whether that process is stopped, if known
+    {"op": "arm", "fault": {...}, "watch": as for "spawn"}
+                                      set a fault at a system call (fields of `worlds.SyscallFault`)
+    {"op": "disarm"}                  returns what that fault did, if it fired
+    {"op": "file calls"}              returns the counts of the watched calls (`worlds.FileCallCount`)
     {"op": "probe port"}              returns the UDP port of `node.link_probe`
     {"op": "send probes", "token": ..., "sender": name, "to": [[address, port], ...], "count": 1}
     {"op": "receive probes", "token": ...}    returns the number of probes from each sender
@@ -43,12 +47,13 @@ import signal
 import socket
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from splitbrain.harness.worlds import linux, resources
+from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.node.link_probe import LinkProbe
 from splitbrain.harness.worlds.skew import Skew
@@ -57,6 +62,7 @@ if TYPE_CHECKING:
     from pwd import struct_passwd
 
     from splitbrain.harness.worlds.clocks.node import Clock
+    from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
 
 MESSAGE_BYTES_MAX = 1 << 20
 
@@ -159,6 +165,7 @@ class _InitProcess:
         self._ids: dict[int, int] = {}  # pid -> request id, for spawned processes that are alive
         self._expected_exits: set[int] = set()  # pids whose exit was requested
         self._clock: Clock | None = None  # created by the first clock request
+        self._syscalls: SyscallSupervisor | None = None  # created by the first request that needs it
         self._limiter = resources.ResourceLimiter(self._signal_all)
 
     @property
@@ -185,21 +192,13 @@ class _InitProcess:
 
     def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
+        if self._syscalls is not None and request["op"] in ("pause", "clock", "time"):
+            self._syscalls.end_hold()
         # Reap first, so that earlier exits are not attributed to this request.
         self.reap_children()
         match request["op"]:
             case "spawn":
-                if request["alone"]:
-                    self._kill_all()
-                followed = self._clock is not None and self._clock.is_skewed
-                serves = self._faults is not None and self._faults.has_disk
-                spawn: Spawn = spawn_forked if followed or serves else _spawn
-                if request["user"] is not None:
-                    spawn = partial(self._spawn_as, request["user"])
-                made = spawn(request["argv"], request["env"], fds)
-                self._ids[made] = request["id"]
-                if self._clock is not None and followed:
-                    self._clock.trace_new_child(made)
+                self._spawn_process(request, fds)
             case "terminate":
                 pid = self._find_pid(request["id"])
                 if pid is not None:
@@ -238,6 +237,14 @@ class _InitProcess:
                 return reset.reset(request["peers"], request["spared"])
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
+            case "arm":
+                self._start_supervisor(request["watch"]).arm(SyscallFault(**request["fault"]))
+            case "disarm":
+                outcome = None if self._syscalls is None else self._syscalls.disarm()
+                self.reap_children()  # rule 3: the fault may have killed the node
+                return outcome
+            case "file calls":
+                return [] if self._syscalls is None else self._syscalls.list_counts()
             case "probe port":
                 return self._link_probe.port
             case "send probes":
@@ -252,6 +259,35 @@ class _InitProcess:
                 raise Refused(f"unknown request {op!r}")
         return None
 
+    def _spawn_process(self, request: dict[str, Any], fds: list[int]) -> None:
+        if request["alone"]:
+            self._kill_all()
+        watch = request.get("watch")
+        followed = self._clock is not None and self._clock.is_skewed
+        serves = self._faults is not None and self._faults.has_disk
+        spawn: Spawn = spawn_forked if followed or serves or watch else _spawn
+        if request["user"] is not None:
+            spawn = partial(self._spawn_as, request["user"])
+        with self._start_supervisor(watch).filter_children() if watch else nullcontext():
+            made = spawn(request["argv"], request["env"], fds)
+        self._ids[made] = request["id"]
+        if self._clock is not None and followed:
+            self._clock.trace_new_child(made)
+
+    def _start_supervisor(self, calls: list[str]) -> SyscallSupervisor:
+        """Return the supervisor of system calls. The first request starts it, and decides what it watches."""
+        from splitbrain.harness.worlds.node import syscalls  # imported late: few nodes need it
+
+        if self._syscalls is None:
+            if (why := syscalls.why_unavailable()) is not None:
+                raise Refused(why)
+            self._syscalls = syscalls.SyscallSupervisor(os.path.join(os.getcwd(), "data"), calls)
+        return self._syscalls
+
+    @property
+    def _was_killed_at_syscall(self) -> bool:
+        return self._syscalls is not None and self._syscalls.has_killed
+
     @cached_property
     def _link_probe(self) -> LinkProbe:
         return LinkProbe()
@@ -264,7 +300,7 @@ class _InitProcess:
         if pid is not None and _is_signal_pending(pid, signal.SIGSTOP):
             return True
         states = {state for process, _, state in _list_threads() if process == str(pid)} - {*"tZXD"}
-        return "T" in states if states else None
+        return "T" in states if states and not self._was_killed_at_syscall else None
 
     def _call_with_skew_controller(self, do: Callable[[Clock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
@@ -280,10 +316,13 @@ class _InitProcess:
         """Reap all child processes that have exited.
 
         If a crash point has cut the node's power, also kill the remaining processes and discard unsynced
-        data.
+        data. If a fault at a system call has killed the node, wait for all its processes.
         """
         while self._reap_one_child(os.WNOHANG):
             pass
+        if self._syscalls is not None and self._syscalls.has_killed:
+            self._kill_all()
+            self._syscalls.acknowledge_kill()
         if self._faults is not None and self._faults.has_no_power:
             self._kill_all()
             for step in ("abort", "lose"):
@@ -304,6 +343,7 @@ class _InitProcess:
             self._clock.handle_thread_exit(pid)
         if pid in self._ids:
             asked = pid in self._expected_exits or (self._faults is not None and self._faults.has_no_power)
+            asked = asked or (status == signal.SIGKILL and self._was_killed_at_syscall)
             self._expected_exits.discard(pid)
             ended = self._ids.pop(pid)
             left = [] if asked else self._list_background_processes()

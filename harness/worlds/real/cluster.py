@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, make_unsupported_error, node_logs
+from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
@@ -49,6 +50,7 @@ class RealCluster(ABC):
         """The client host processes, by the node whose links they share. None is for the one outside all
         nodes."""
         self._probe_ports: dict[str, int] = {}
+        self._nodes_with_syscall_fault: set[str] = set()
         self._log_timer: asyncio.TimerHandle | None = None
 
     def log(self, node: str) -> Path:
@@ -62,7 +64,7 @@ class RealCluster(ABC):
     ) -> None:
         log = os.open(self.log(node), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
-            await self._hosts[node].start(argv, env, log, user)
+            await self._hosts[node].start(argv, env, log, user, self._watched_calls)
         finally:
             os.close(log)
         if self._log_timer is None:
@@ -85,9 +87,11 @@ class RealCluster(ABC):
         return self._hosts[node].running
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
+        await self._abandon_syscall_fault(node)
         await self._hosts[node].stop(timeout)
 
     async def kill(self, node: str) -> None:
+        await self._abandon_syscall_fault(node)
         await self._hosts[node].request({"op": "kill"})
 
     async def pause(self, node: str) -> None:
@@ -133,6 +137,34 @@ class RealCluster(ABC):
         self.exits.append(record)
         for callback in self._subscribers:
             callback(record)
+
+    # --- Faults at system calls
+
+    @property
+    def _watched_calls(self) -> list[str]:
+        return [call for call, capability in CAPABILITY_BY_CALL.items() if capability in self.capabilities]
+
+    async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
+        counts = await self._hosts[node].send_request_for_result({"op": "file calls"})
+        return [FileCallCount(*count) for count in counts]
+
+    async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
+        if fault.call not in self._watched_calls:
+            raise make_unsupported_error(self, CAPABILITY_BY_CALL[fault.call])
+        self._nodes_with_syscall_fault.add(node)
+        await self._hosts[node].request({"op": "arm", "fault": asdict(fault), "watch": self._watched_calls})
+
+    async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
+        self._nodes_with_syscall_fault.discard(node)
+        outcome: Mapping[str, Any] | None = await self._hosts[node].send_request_for_result({"op": "disarm"})
+        return outcome
+
+    def has_syscall_fault(self, node: str) -> bool:
+        return node in self._nodes_with_syscall_fault
+
+    async def _abandon_syscall_fault(self, node: str) -> None:
+        if self.has_syscall_fault(node):
+            await self.disarm_syscall_fault(node)
 
     # --- Probes
 

@@ -221,13 +221,19 @@ class NodeHandle:
         return found
 
     async def start(
-        self, argv: Sequence[str], env: Mapping[str, str], log: int, user: str | None = None
+        self,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        log: int,
+        user: str | None = None,
+        watch: Sequence[str] = (),
     ) -> None:
+        """Start the node's main process. `watch` has the calls at which it may get faults, such as "sync"."""
         if self._main is not None:
             raise SetupError(f"{self._node} already runs a process: stop or kill it first")
         self._main = next(self._ids)
         try:
-            await self._spawn(self._main, argv, env, log, log, user, alone=True)
+            await self._spawn(self._main, argv, env, log, log, user, alone=True, watch=watch)
         except SetupError:
             self._main = None
             raise
@@ -287,6 +293,7 @@ class NodeHandle:
         user: str | None,
         *,
         alone: bool,
+        watch: Sequence[str] = (),
     ) -> asyncio.Future[int]:
         # Register it before the request, because it may exit before this coroutine resumes.
         ended = self._running[process] = asyncio.get_running_loop().create_future()
@@ -297,6 +304,7 @@ class NodeHandle:
             "env": dict(env),
             "user": user,
             "alone": alone,
+            "watch": list(watch),
         }
         try:
             await self._channel.request(request, [stdout, stderr])

@@ -38,7 +38,8 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
         if self._has_disks and not self.running(node):
-            await self.kill(node)  # no process may have a file open
+            await self.clear_traps(node)
+            await self._hosts[node].request({"op": "kill"})  # no process may have a file open
             await self._hosts[node].request({"op": "boot"})
 
     async def power_off(self, node: str) -> None:
@@ -46,6 +47,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             await super().power_off(node)
         if self.running(node):
             await self.clear_traps(node)
+            await self._abandon_syscall_fault(node)
             for step in POWER_CUT_STEPS:
                 await self._hosts[node].request({"op": step})
 

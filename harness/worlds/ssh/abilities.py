@@ -8,6 +8,7 @@ from typing import NamedTuple
 from splitbrain.harness.worlds.clocks import vdso
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.links import reset
+from splitbrain.harness.worlds.node import syscalls
 from splitbrain.harness.worlds.ssh import boot, own_clock, shaping
 
 
@@ -24,6 +25,8 @@ class HostLimitations(NamedTuple):
     """Why connection resets are unavailable, or None."""
     holds: str | None = None
     """Why messages cannot be held, or None."""
+    syscalls: str | None = None
+    """Why faults at system calls are unavailable, or None."""
 
 
 def find_limitations(own_clock_: bool) -> HostLimitations:
@@ -39,6 +42,7 @@ def find_limitations(own_clock_: bool) -> HostLimitations:
         fuse.why_unavailable(),
         reset.why_unavailable(),
         shaping.explain_why_messages_cannot_be_held(),
+        syscalls.why_unavailable(),
     )
 
 

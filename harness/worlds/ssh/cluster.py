@@ -31,6 +31,7 @@ from splitbrain.harness.worlds import (
     make_unsupported_error,
     shapes,
 )
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import client_proxy, packages
@@ -122,6 +123,7 @@ class Ssh:
                 (DISK_CAPABILITIES, lacking.disks),
                 (RESET_CAPABILITIES, lacking.resets),
                 ({"message order"}, lacking.holds),
+                (SYSCALL_CAPABILITIES, lacking.syscalls),
             )
             if why is not None
             for capability in capabilities
@@ -163,7 +165,13 @@ class Ssh:
         disks = bool(self.needed & DISK_CAPABILITIES)
         wanted = await run_on_thread(packages.require_installed, self.packages)
         cluster = SshCluster(
-            remotes, directory, self.tell, disks=disks, own_clocks=self._sets_host_clocks, wanted=wanted
+            remotes,
+            directory,
+            self.tell,
+            disks=disks,
+            own_clocks=self._sets_host_clocks,
+            wanted=wanted,
+            needed=self.needed,
         )
         try:
             await cluster._boot()
@@ -210,6 +218,7 @@ def _find_extra_capabilities(lacking: Iterable[HostLimitations], own_clocks: boo
         | clocks
         | disks
         | (RESET_CAPABILITIES if all(one.resets is None for one in items) else frozenset())
+        | (SYSCALL_CAPABILITIES if all(one.syscalls is None for one in items) else frozenset())
     )
 
 
@@ -255,17 +264,20 @@ class SshCluster(DiskFaultCluster):
         disks: bool,
         own_clocks: bool,
         wanted: Sequence[packages.Package],
+        needed: frozenset[str] = frozenset(),
     ) -> None:
         """Prepare a cluster with one node for each SSH connection in `remotes`.
 
         `tell` receives progress messages, and `disks` enables disk and power faults. If `own_clocks` is true,
         clock faults set the hosts' system clocks instead of skewing single processes. `wanted` lists the
-        packages that Python programs on the hosts must be able to import.
+        packages that Python programs on the hosts must be able to import. `needed` has the capabilities
+        that the run will use.
         """
         super().__init__(tuple(remotes), directory)
         self.run_name = uuid.uuid4().hex[:8]
         self._remotes = remotes
         self._disks = disks
+        self._needed = needed
         self._tell = tell
         self._sets_host_clocks = own_clocks
         self._wanted = wanted
@@ -304,6 +316,7 @@ class SshCluster(DiskFaultCluster):
         able = CAPABILITIES | _find_extra_capabilities(
             map(self._get_limitations, self.nodes), self._sets_host_clocks
         )
+        able -= SYSCALL_CAPABILITIES - self._needed
         self.capabilities = able if self._disks else able - DISK_CAPABILITIES
         await asyncio.gather(*map(self._warn_if_peers_unreachable, self.nodes))
 

@@ -19,9 +19,10 @@ MARK = "SPLITBRAIN_TEST_MARK"
 """An environment variable that a harness hands down to everything it starts."""
 
 HARNESS = """
-import asyncio, sys
+import asyncio, contextlib, sys
 from pathlib import Path
 from splitbrain.harness.worlds.conformance import DAEMON_PORT, Probes
+from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = tuple(f"n{i}" for i in range(1, 6))
@@ -31,12 +32,19 @@ async def main():
     world = Netns()
     world.needed = frozenset(sys.argv[2:])
     cluster = await world.open(NODES, Path(sys.argv[1]))
-    probes = Probes(cluster)
+    probes, stack = Probes(cluster), contextlib.AsyncExitStack()
     try:
         await probes.start(*NODES)
         for node in NODES:
             await probes.ask(node, "daemon")
             await probes.ask(node, "pid", port=DAEMON_PORT)
+        if "write trap" in world.needed:
+            for node in NODES:
+                await cluster.arm_syscall_fault(node, SyscallFault("write", "kept", 1, "hold", 600.0))
+                _, writer = await stack.enter_async_context(probes.stream(node, DAEMON_PORT))
+                writer.write(b'["append", "held"]\\n')
+                while not await cluster.count_file_calls(node):
+                    await asyncio.sleep(0.01)
         print("ready", flush=True)
         for i in range(10**9):
             await cluster.cut([("n1", "n2")] if i % 2 else [])

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import SetupError, Skew, conformance
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
@@ -76,7 +77,7 @@ def world(machines: VirtualMachines) -> Ssh:
     return made
 
 
-BESIDES = SHAPE_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES
+BESIDES = SHAPE_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES | SYSCALL_CAPABILITIES
 """What Debian's kernels can do besides clocks, also those for clouds."""
 CHECKS = [
     one

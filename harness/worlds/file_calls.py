@@ -1,0 +1,60 @@
+"""The values that describe system calls on a node's files, and faults at those calls."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+Call = Literal["write", "sync", "rename"]
+"""A family of system calls. For example, "sync" is fsync, fdatasync and sync_file_range."""
+
+Action = Literal["hold", "hold-kill", "kill", "EIO", "ENOSPC"]
+"""What a fault does at its call.
+
+- "hold": the calling thread waits while the others run on, and then makes the call.
+- "hold-kill": the thread waits likewise, and then the node is killed. The call is never made.
+- "kill": the node is killed at once, before the call.
+- "EIO", "ENOSPC": the call is not made, and returns that error.
+"""
+
+CAPABILITY_BY_CALL: dict[Call, str] = {"write": "write trap", "sync": "sync trap", "rename": "rename trap"}
+SYSCALL_CAPABILITIES = frozenset(CAPABILITY_BY_CALL.values())
+
+ANY_FILE = "*"
+
+STARTUP_SECONDS = 1.0
+"""How long after a process's first call on a file its calls count as part of its start-up."""
+
+_NUMBER = re.compile(r"(?<![a-z])[a-f]*\d[\da-f]*(?![\da-z])|\d+", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class SyscallFault:
+    """A fault at one system call, such as the third sync of a log."""
+
+    call: Call
+    file: str
+    """A path relative to the node's `data` directory, which stands for its class (`classify_file`), or
+    `ANY_FILE`. The file of a rename is its destination."""
+    ordinal: int
+    """Which of the matching calls gets the fault. The first after the fault was armed is 1."""
+    action: Action
+    hold: float = 0.0
+    """The seconds for which "hold" and "hold-kill" keep the call waiting."""
+
+
+class FileCallCount(NamedTuple):
+    """How often a node has made one call on one class of files."""
+
+    call: Call
+    file: str
+    at_startup: int
+    """The total during start-ups."""
+    later: int
+    """The total outside start-ups."""
+
+
+def classify_file(path: str) -> str:
+    """Return the path with `#` for each decimal or hexadecimal number: "wal/00a1.log" gives "wal/#.log"."""
+    return _NUMBER.sub("#", path)

@@ -1,0 +1,343 @@
+"""Holds, fails or kills at a node's system calls, by seccomp user notification (seccomp_unotify(2)).
+
+The node's main process gets a filter between fork and exec, and its descendants inherit it. Each watched call
+then waits for a thread of the init, which looks up the call's file and answers. If the init exits, the kernel
+kills the node's processes, so none is left waiting.
+
+A filter cannot see paths. Watching `write` therefore also delays each `write` to a socket or pipe, though not
+`send`. Writes to descriptors 0 to 2, through `mmap` or through io_uring are not seen.
+
+Until the init has received a call, which takes microseconds, a signal whose handler lacks SA_RESTART makes
+the call fail with EINTR. After that, only SIGKILL ends the wait.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import select
+import signal
+import socket
+import struct
+import threading
+import time
+import traceback
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from splitbrain.harness.worlds import seccomp
+from splitbrain.harness.worlds.file_calls import (
+    ANY_FILE,
+    CAPABILITY_BY_CALL,
+    STARTUP_SECONDS,
+    Call,
+    FileCallCount,
+    SyscallFault,
+    classify_file,
+)
+
+
+class _Syscall(NamedTuple):
+    name: str
+    call: Call
+    descriptor: int | None = 0
+    """The argument that has the file's descriptor, or that of the directory to which `path` is relative."""
+    path: int | None = None
+    """The argument that points to the file's path, if there is one."""
+
+
+_SYSCALLS = {
+    1: _Syscall("write", "write"),
+    18: _Syscall("pwrite64", "write"),
+    20: _Syscall("writev", "write"),
+    296: _Syscall("pwritev", "write"),
+    328: _Syscall("pwritev2", "write"),
+    74: _Syscall("fsync", "sync"),
+    75: _Syscall("fdatasync", "sync"),
+    277: _Syscall("sync_file_range", "sync"),
+    82: _Syscall("rename", "rename", None, 1),
+    264: _Syscall("renameat", "rename", 2, 3),
+    316: _Syscall("renameat2", "rename", 2, 3),
+}
+"""The calls that can be watched, by their number on x86-64."""
+
+_RECEIVE, _SEND, _IS_VALID, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40082104
+_CONTINUE, _SYNC_WAKE_UP = 1, 1
+_NOTIFICATION, _RESPONSE = struct.Struct("QI4xi12x6Q"), struct.Struct("QqiI")
+_AT_FDCWD = -100 & 0xFFFFFFFF
+_PATH_BYTES_MAX = 4096
+_STDERR = 2
+_FILTER_FLAGS = seccomp.NEW_LISTENER | seccomp.WAIT_KILLABLE_RECV
+
+_COUNTS_MAX = 300
+"""The most pairs of call and file that are counted. Random names would otherwise overflow a response."""
+
+_classify_file = lru_cache(maxsize=1024)(classify_file)
+
+
+def why_unavailable() -> str | None:
+    """Return why system calls cannot be watched on this machine, or None if they can."""
+    if (machine := os.uname().machine) != "x86_64":
+        return f"faults at system calls need x86_64, and this machine is {machine}"
+    child = os.fork()
+    if child == 0:
+        try:
+            seccomp.install_filter(_assemble_filter(CAPABILITY_BY_CALL), _FILTER_FLAGS)
+        except OSError as error:
+            os._exit(error.errno or errno.EINVAL)
+        os._exit(0)
+    number = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    if number == 0:
+        return None
+    if number == errno.EBUSY:
+        return "faults at system calls need a seccomp listener, and a surrounding sandbox has the only one"
+    why = os.strerror(number) if number > 0 else f"signal {-number}"
+    return f"faults at system calls need seccomp user notification of Linux 5.19 or later (seccomp: {why})"
+
+
+def _assemble_filter(calls: Collection[str]) -> bytes:
+    notify = seccomp.give(seccomp.NOTIFY)
+    return seccomp.assemble_filter(
+        {
+            number: seccomp.if_argument_above(0, _STDERR, notify) if syscall.call == "write" else notify
+            for number, syscall in _SYSCALLS.items()
+            if syscall.call in calls
+        }
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _HeldCall:
+    listener: int
+    notification: int
+    since: float
+    fault: SyscallFault
+
+
+class SyscallSupervisor:
+    """The thread that answers a node's watched calls, and the state of the node's one fault.
+
+    Only a node's init may create it, because a kill signals every other process of the pid namespace.
+    """
+
+    def __init__(self, directory: str, calls: Collection[str]) -> None:
+        """Start the thread. `calls` are watched on the files under `directory`, which has no symlinks."""
+        self._prefix = os.fsencode(directory) + b"/"
+        self._filter = _assemble_filter(calls)
+        self._is_filtering_children = False
+        self._from_children, self._to_init = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._lock = threading.Lock()
+        """Guards the fields below."""
+        self._fault: SyscallFault | None = None
+        self._calls_left = 0
+        self._armed_at = 0.0
+        self._held: _HeldCall | None = None
+        self._outcome: dict[str, Any] | None = None
+        self._has_killed = False
+        self._startup_ends: float | None = None
+        self._counts: dict[tuple[Call, str], list[int]] = {}
+        """The number of calls during start-ups and outside them."""
+        os.register_at_fork(after_in_child=self._install_filter)
+        threading.Thread(target=self._serve, daemon=True).start()
+
+    # --- For the init's main thread
+
+    @contextmanager
+    def filter_children(self) -> Iterator[None]:
+        """Install the filter in each process that is forked during the block, and count a new start-up."""
+        with self._lock:
+            self._startup_ends, self._has_killed = None, False
+        self._is_filtering_children = True
+        try:
+            yield
+        finally:
+            self._is_filtering_children = False
+
+    def _install_filter(self) -> None:
+        """Install the filter in a new child, and pass its listener to the init."""
+        if self._is_filtering_children:
+            listener = seccomp.install_filter(self._filter, _FILTER_FLAGS)
+            socket.send_fds(self._to_init, [b"."], [listener])
+            os.close(listener)
+
+    @property
+    def has_killed(self) -> bool:
+        """Whether the fault has killed the node, and `acknowledge_kill` has not been called since."""
+        with self._lock:
+            return self._has_killed
+
+    def acknowledge_kill(self) -> None:
+        with self._lock:
+            self._has_killed = False
+
+    def arm(self, fault: SyscallFault) -> None:
+        """Replace the node's fault. It stays armed until it fires, also across a start of the node."""
+        with self._lock:
+            self._end_hold()
+            self._fault, self._calls_left, self._outcome = fault, fault.ordinal, None
+            self._armed_at = time.monotonic()
+
+    def disarm(self) -> dict[str, Any] | None:
+        """End the latest fault, and return what it did (`worlds.SyscallFaultCluster`), or None."""
+        with self._lock:
+            self._end_hold()
+            self._fault = None
+            return self._outcome
+
+    def end_hold(self) -> None:
+        """Do now what is due at the end of a hold. A held thread can be neither stopped nor traced."""
+        with self._lock:
+            self._end_hold()
+
+    def list_counts(self) -> list[FileCallCount]:
+        with self._lock:
+            return [FileCallCount(*key, *counts) for key, counts in sorted(self._counts.items())]
+
+    # --- The thread
+
+    def _serve(self) -> None:
+        try:
+            poll = select.poll()
+            poll.register(self._from_children, select.POLLIN)
+            while True:
+                self._handle_events(poll)
+        except BaseException:
+            # Without answers the node would hang, and the system under test would get the blame.
+            traceback.print_exc()
+            os._exit(1)
+
+    def _handle_events(self, poll: select.poll) -> None:
+        timeout_ms = None
+        if (held := self._held) is not None:
+            timeout_ms = (held.since + held.fault.hold - time.monotonic()) * 1000
+            if timeout_ms <= 0:
+                self.end_hold()
+                return
+        for fd, events in poll.poll(timeout_ms):
+            if fd == self._from_children.fileno():
+                poll.register(self._receive_listener(), select.POLLIN)
+            elif events & select.POLLIN:
+                self._answer_next_call(fd)
+            elif events & select.POLLHUP:  # the last process with this filter is gone
+                with self._lock:
+                    if self._held is not None and self._held.listener == fd:
+                        self._end_hold()
+                poll.unregister(fd)
+                os.close(fd)
+
+    def _receive_listener(self) -> int:
+        _, [(_, _, data)], _, _ = self._from_children.recvmsg(1, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC)
+        listener: int = struct.unpack("i", data)[0]
+        with suppress(OSError):  # Linux 6.6 can switch between caller and listener on one core
+            fcntl.ioctl(listener, _SET_FLAGS, _SYNC_WAKE_UP)
+        return listener
+
+    def _answer_next_call(self, listener: int) -> None:
+        received = bytearray(_NOTIFICATION.size)
+        try:
+            fcntl.ioctl(listener, _RECEIVE, received)
+        except (FileNotFoundError, InterruptedError):  # a signal has interrupted the caller, or this thread
+            return
+        notification, thread, number, *arguments = _NOTIFICATION.unpack(received)
+        syscall = _SYSCALLS[number]
+        path = self._find_data_file(thread, syscall, arguments)
+        if path is None:
+            _respond(listener, notification)
+            return
+        with self._lock:
+            fault = self._count_call(syscall.call, _classify_file(path))
+            if fault is None:
+                _respond(listener, notification)
+                return
+            now = time.monotonic()
+            self._outcome = {"syscall": syscall.name, "path": path, "after": round(now - self._armed_at, 6)}
+            if fault.action in ("hold", "hold-kill"):
+                self._held = _HeldCall(listener, notification, now, fault)
+            elif fault.action == "kill":
+                self._kill_node()
+            else:
+                _respond(listener, notification, getattr(errno, fault.action))
+
+    def _find_data_file(self, thread: int, syscall: _Syscall, arguments: Sequence[int]) -> str | None:
+        """Return the call's file relative to the data directory, or None if it is elsewhere or is no file."""
+        descriptor = _AT_FDCWD if syscall.descriptor is None else arguments[syscall.descriptor] & 0xFFFFFFFF
+        link = (
+            b"/proc/%d/cwd" % thread if descriptor == _AT_FDCWD else b"/proc/%d/fd/%d" % (thread, descriptor)
+        )
+        try:
+            if syscall.path is None:
+                path = os.readlink(link).removesuffix(b" (deleted)")
+            else:
+                path = _read_string(thread, arguments[syscall.path])
+                path = os.path.realpath(path if path.startswith(b"/") else os.readlink(link) + b"/" + path)
+        except (OSError, OverflowError):  # the thread is gone, or the kernel will refuse the arguments
+            return None
+        if not (path + b"/").startswith(self._prefix):
+            return None
+        return path[len(self._prefix) :].decode(errors="replace") or "."
+
+    def _count_call(self, call: Call, file: str) -> SyscallFault | None:
+        """Count a call on a class of files, and return the fault if it fires at this call."""
+        key, now = (call, file), time.monotonic()
+        if self._startup_ends is None:
+            self._startup_ends = now + STARTUP_SECONDS
+        if key in self._counts or len(self._counts) < _COUNTS_MAX:
+            self._counts.setdefault(key, [0, 0])[now >= self._startup_ends] += 1
+        fault = self._fault
+        if fault is None or fault.call != call or _classify_file(fault.file) not in (file, ANY_FILE):
+            return None
+        self._calls_left -= 1
+        if self._calls_left > 0:
+            return None
+        self._fault = None
+        return fault
+
+    def _end_hold(self) -> None:
+        held, self._held = self._held, None
+        if held is None:
+            return
+        assert self._outcome is not None
+        self._outcome["held"] = round(time.monotonic() - held.since, 6)
+        if held.fault.action == "hold":
+            _respond(held.listener, held.notification)
+        elif _is_waiting(held):
+            self._kill_node()
+
+    def _kill_node(self) -> None:
+        assert os.getpid() == 1 and self._outcome is not None
+        self._has_killed = self._outcome["killed"] = True
+        with suppress(ProcessLookupError):  # the processes have just exited
+            os.kill(-1, signal.SIGKILL)
+
+
+def _respond(listener: int, notification: int, error: int = 0) -> None:
+    """Let a waiting call go on, or make it fail with `error` unless that is 0."""
+    response = _RESPONSE.pack(notification, 0, -error, 0 if error else _CONTINUE)
+    while True:
+        try:
+            fcntl.ioctl(listener, _SEND, response)
+        except InterruptedError:
+            continue
+        except FileNotFoundError:  # the caller was killed
+            pass
+        return
+
+
+def _is_waiting(held: _HeldCall) -> bool:
+    try:
+        fcntl.ioctl(held.listener, _IS_VALID, struct.pack("Q", held.notification))
+    except FileNotFoundError:
+        return False
+    return True
+
+
+def _read_string(thread: int, address: int) -> bytes:
+    memory = os.open(f"/proc/{thread}/mem", os.O_RDONLY)
+    try:
+        return os.pread(memory, _PATH_BYTES_MAX, address).partition(b"\0")[0]
+    finally:
+        os.close(memory)

@@ -1,0 +1,151 @@
+"""Faults at system calls in the netns world, as the node's processes see them."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from splitbrain.harness.worlds import InjectionError, conformance
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES, SyscallFault, classify_file
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
+from tests.harness.worlds.lent import Lent
+from tests.support.privileges import require_fuse, require_syscall_faults
+
+CHECKS = [one for one in conformance.CHECKS if one.needs & SYSCALL_CAPABILITIES]
+
+
+def make_world(needed: frozenset[str]) -> Netns:
+    require_syscall_faults()
+    world = Netns()
+    world.needed = needed
+    return world
+
+
+@pytest.fixture(scope="module", params=["plain disk", pytest.param("FUSE disk", marks=pytest.mark.nightly)])
+def run_check(request: pytest.FixtureRequest) -> Iterator[Callable[[conformance.Check, Path], None]]:
+    needed = SYSCALL_CAPABILITIES
+    if request.param == "FUSE disk":
+        require_fuse()
+        needed |= DISK_CAPABILITIES
+    lent = Lent(make_world(needed))
+    with asyncio.Runner() as runner:
+        yield lambda check, directory: runner.run(check(lent, directory))
+        runner.run(lent.end())
+
+
+@pytest.mark.parametrize("check", CHECKS, ids=str)
+def test_it_conforms(
+    check: conformance.Check, run_check: Callable[[conformance.Check, Path], None], tmp_path: Path
+) -> None:
+    run_check(check, tmp_path)
+
+
+PROGRAM = """
+import os
+os.mkdir("data/wal")
+os.symlink("data/wal", "link")
+directory = os.open("data/wal", os.O_RDONLY)
+file = os.open(b"data/wal/00af1.tmp", os.O_WRONLY | os.O_CREAT)
+os.write(file, b"a"), os.pwrite(file, b"b", 1), os.writev(file, [b"c"]), os.pwritev(file, [b"d"], 3)
+os.fsync(file), os.fdatasync(file)
+os.rename("00af1.tmp", "1.log", src_dir_fd=directory, dst_dir_fd=directory)
+os.rename("link/1.log", os.getcwd() + "/link/2.log")
+os.unlink("link/2.log"), os.fsync(file)
+os.write(os.open(b"data/\\xff", os.O_WRONLY | os.O_CREAT), b"e")
+os.write(os.open("database", os.O_WRONLY | os.O_CREAT), b"outside")
+os.write(os.pipe()[1], b"no file")
+"""
+
+
+@pytest.mark.parametrize("user", [None, "nobody"])
+def test_every_form_of_a_call_is_counted_for_its_file(user: str | None, tmp_path: Path) -> None:
+    async def scenario() -> None:
+        cluster = await make_world(SYSCALL_CAPABILITIES).open(("n1",), tmp_path)
+        try:
+            exited = asyncio.Event()
+            cluster.on_exit(lambda _: exited.set())
+            await cluster.start("n1", [*cluster.python("n1"), "-S", "-c", PROGRAM], {}, user)
+            await asyncio.wait_for(exited.wait(), 60)
+            assert [(one.status, one.expected) for one in cluster.exits] == [("exit status 0", False)]
+            counts = await cluster.count_file_calls("n1")
+            assert {(one.call, one.file): one.at_startup + one.later for one in counts} == {
+                ("write", "wal/#.tmp"): 4,
+                ("sync", "wal/#.tmp"): 2,
+                ("rename", "wal/#.log"): 2,
+                ("sync", "wal/#.log"): 1,
+                ("write", "\N{REPLACEMENT CHARACTER}"): 1,
+            }
+        finally:
+            await cluster.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("needed", "added"), [((), 0), (("sync trap",), 1)])
+def test_only_the_calls_that_the_run_needs_are_watched(
+    needed: tuple[str, ...], added: int, tmp_path: Path
+) -> None:
+    def count_filters(status: str) -> int:
+        return int(status.partition("Seccomp_filters:")[2].split()[0])
+
+    own = count_filters(Path("/proc/self/status").read_text())
+
+    async def scenario() -> None:
+        cluster = await make_world(frozenset(needed)).open(("n1",), tmp_path)
+        try:
+            exited = asyncio.Event()
+            cluster.on_exit(lambda _: exited.set())
+            program = f"print(open('/proc/self/status').read())\n{PROGRAM}"
+            await cluster.start("n1", [*cluster.python("n1"), "-S", "-c", program], {})
+            await asyncio.wait_for(exited.wait(), 60)
+            assert count_filters(cluster.log("n1").read_text()) == own + added
+            assert {f"{one.call} trap" for one in await cluster.count_file_calls("n1")} == set(needed)
+            with pytest.raises(InjectionError, match="cannot hold, fail or kill at a write"):
+                await cluster.arm_syscall_fault("n1", SyscallFault("write", "*", 1, "kill"))
+        finally:
+            await cluster.close()
+
+    asyncio.run(scenario())
+
+
+def test_kill_9_of_the_harness_leaves_no_held_process(marked_harness: Callable[..., Any]) -> None:
+    require_syscall_faults()
+    harness = marked_harness("write trap")
+    harness.await_line("opening")
+    harness.await_line("ready")
+    threads = [thread for pid in harness.processes() for thread in Path(f"/proc/{pid}/task").iterdir()]
+    assert sum(is_in_write(thread) for thread in threads) >= 5
+    namespaces = harness.namespaces()
+    os.kill(harness.process.pid, signal.SIGKILL)
+    harness.process.wait()
+    harness.await_nothing_left(namespaces, seconds=20.0)
+
+
+def is_in_write(thread: Path) -> bool:
+    try:
+        return (thread / "syscall").read_text().startswith("1 ")
+    except OSError:  # it has exited
+        return False
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("member/wal/0000000000000001-00000000000a3f2c.wal", "member/wal/#-#.wal"),
+        ("member/snap/db", "member/snap/db"),
+        ("member/snap/db.tmp.1234", "member/snap/db.tmp.#"),
+        ("version-2/log.10000000a", "version-#/log.#"),
+        ("pg_wal/00000001000000000000000A", "pg_wal/#"),
+        ("table12.sst", "table#.sst"),
+        ("wal/#.log", "wal/#.log"),
+    ],
+)
+def test_files_that_differ_only_in_numbers_are_one_class(path: str, expected: str) -> None:
+    assert classify_file(path) == expected
