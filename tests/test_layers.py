@@ -37,7 +37,7 @@ LAYERS = {
         node
         conformance disk memory.py sim
         __init__.py clocks links
-        file_calls.py seccomp.py
+        fast_loop.py file_calls.py seccomp.py
         attempts.py catalogue.py instants.py linux.py node_logs.py resources.py shapes.py skew.py
     """,
     "impl/": """

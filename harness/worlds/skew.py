@@ -1,4 +1,4 @@
-"""`Skew`, which describes the error of a node's clocks."""
+"""`Skew` and `Speed`, which describe how a node's clocks differ from its host's."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ from dataclasses import dataclass
 
 OFFSET_SECONDS_MAX = 1e9
 """The largest clock offset in either direction: about 30 years."""
+
+SPEED_MAX = 50
+"""The largest speed factor. A host's uptime, times the factor, must fit into 63 bits of nanoseconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,3 +66,31 @@ NO_SKEW = Skew()
 """No skew: the clocks are correct."""
 
 RIGHT = NO_SKEW  # the name of earlier releases
+
+
+@dataclass(frozen=True, slots=True)
+class Speed:
+    """The relation between a cluster's time and a host's.
+
+    A monotonic clock reads `factor` times the host's. The wall clock reads `cluster_ns` when the host's reads
+    `host_ns`, and advances `factor` times as fast. Neither depends on when a process starts.
+    """
+
+    factor: int = 1
+    host_ns: int = 0
+    cluster_ns: int = 0
+
+    def to_cluster_ns(self, host_ns: int) -> int:
+        """Convert a time of the host's wall clock to the cluster's."""
+        return self.cluster_ns + (host_ns - self.host_ns) * self.factor
+
+    def to_host_ns(self, cluster_ns: int) -> int:
+        """Convert a time of the cluster's wall clock to the host's, rounding up."""
+        return self.host_ns + self.shorten(cluster_ns - self.cluster_ns)
+
+    def shorten(self, duration: int) -> int:
+        """Convert a duration or a monotonic time of the cluster to the host's, rounding up."""
+        return -(-duration // self.factor)
+
+
+NORMAL_SPEED = Speed()

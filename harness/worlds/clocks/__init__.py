@@ -1,4 +1,4 @@
-"""Skews the wall clock of all processes on one node, in any language, without affecting other processes.
+"""Skews or speeds up the clocks of all processes on one node, in any language, without affecting others.
 
 Theory of operation
 -------------------
@@ -13,6 +13,9 @@ traced, because that would slow them down. Programs that they start are found wi
 
 The kernel times out a wait with an absolute deadline by the machine's clock. While the node's clock is ahead,
 the init itself times out waits on condition variables and semaphores, within 0.1 s (`waits`).
+
+At a higher speed (`faster`), the same functions also multiply every clock. The init then traces all threads,
+and shortens the timeout of each system call that has one (`timeouts`).
 
 These are not skewed:
 

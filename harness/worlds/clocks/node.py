@@ -40,6 +40,11 @@ class Clock:
         return self._skew != NO_SKEW
 
     @property
+    def is_tracing(self) -> bool:
+        """Whether a new child must be forked, and passed to `trace_new_child`."""
+        return self.is_skewed
+
+    @property
     def next_tick_ms(self) -> int | None:
         """The milliseconds until `tick` is next due, or None if the clock is not skewed."""
         return round(TICK_SECONDS * 1000) if self.is_skewed else None
@@ -52,7 +57,7 @@ class Clock:
         for process in list(self._traced):
             self._stop_tracing(process)
         self._skew, self._since_ns = skew, time.time_ns()
-        self._known = _list_processes()
+        self._known = list_processes()
         if self.is_skewed:
             for process in self._known:
                 with suppress(ProcessLookupError):
@@ -67,7 +72,7 @@ class Clock:
         timeout has expired according to the skewed clock are woken.
         """
         if self.is_skewed:
-            there = _list_processes()
+            there = list_processes()
             for process in there - self._traced.keys():
                 with suppress(
                     OSError, vdso.ClockUnsupported
@@ -119,7 +124,7 @@ class Clock:
         found = True
         while found:
             found = False
-            for process in _list_processes() - right:
+            for process in list_processes() - right:
                 right.add(process)
                 with suppress(ProcessLookupError):
                     if vdso.is_patched(process):
@@ -193,7 +198,7 @@ class Clock:
                 ptrace.detach(process, ptrace.get_pending_signal(status))
 
 
-def _list_processes() -> set[int]:
+def list_processes() -> set[int]:
     return {int(one.name) for one in Path("/proc").iterdir() if one.name.isdigit()} - {os.getpid()}
 
 

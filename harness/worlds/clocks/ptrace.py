@@ -12,16 +12,22 @@ import os
 import signal
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 _PEEKDATA, _POKEDATA, _CONT, _SINGLESTEP, _GETREGS, _SETREGS, _DETACH = 2, 5, 7, 9, 12, 13, 17
 _TRACEME, _SEIZE, _INTERRUPT, _LISTEN, _GETSIGMASK, _SETSIGMASK = 0, 0x4206, 0x4207, 0x4208, 0x420A, 0x420B
+_SYSCALL, _GETEVENTMSG = 24, 0x4201
 
-FORK, VFORK, CLONE, EXEC, STOP = 1, 2, 3, 4, 128
+FORK, VFORK, CLONE, EXEC, SECCOMP, STOP = 1, 2, 3, 4, 7, 128
 """The ptrace events, as found in the third byte of a wait status. 0 means that a signal caused the stop."""
 FOLLOW = 1 << FORK | 1 << VFORK | 1 << CLONE | 1 << EXEC
 """The `seize` options that also stop the thread at an exec, and attach to and stop its new children."""
+FOLLOW_CALLS = FOLLOW | 1 << SECCOMP | 1 | 1 << 20
+"""`FOLLOW`, and the options that report seccomp stops, mark syscall-exit stops, and kill the thread if the
+tracer exits."""
+SYSCALL_EXIT = signal.SIGTRAP | 0x80
+"""The stop signal of a syscall-exit stop."""
 
 _ALL = 0x40000000  # wait(2): threads, too
 _REGISTERS = struct.Struct("27Q")
@@ -99,6 +105,33 @@ def interrupt(thread: int) -> None:
 def resume(thread: int, number: int = 0) -> None:
     """Resume the thread, and deliver the signal `number` unless that is 0."""
     _ptrace(_CONT, thread, 0, number)
+
+
+def resume_until_syscall_exit(thread: int) -> None:
+    """Resume a thread from a seccomp stop, and have it stop again when the system call returns."""
+    _ptrace(_SYSCALL, thread)
+
+
+def get_former_id(thread: int) -> int:
+    """Return the id that a thread had before the exec at which it has stopped."""
+    former = ctypes.c_ulong()
+    _ptrace(_GETEVENTMSG, thread, 0, ctypes.addressof(former))
+    return former.value
+
+
+def peek_words(thread: int, address: int, count: int) -> list[int]:
+    """Read signed 64-bit words from a stopped thread's memory. For a few words this is faster than `read`."""
+    ctypes.set_errno(0)  # -1 is also a valid word
+    words = [_libc.ptrace(_PEEKDATA, thread, address + 8 * i, 0) for i in range(count)]
+    if -1 in words and (number := ctypes.get_errno()):
+        raise OSError(number, os.strerror(number))
+    return words
+
+
+def poke_words(thread: int, address: int, words: Sequence[int]) -> None:
+    """Write 64-bit words to a stopped thread's memory."""
+    for i, word in enumerate(words):
+        _ptrace(_POKEDATA, thread, address + 8 * i, word & MINUS_ONE)
 
 
 def listen(thread: int) -> None:

@@ -2,21 +2,27 @@
 #
 #     as vdso.S -o vdso.o && objcopy --output-target=binary vdso.o vdso.bin
 #
-# The code gets the time with a system call, and then applies the formula of `Skew.off_ns`:
+# The code gets the time with a system call, and multiplies it by `factor` (`Speed`). For a wall clock it then
+# adds `shift`, and applies the formula of `Skew.offset_ns_at`:
 #
 #     age = time - since
 #     time + offset + (age * drift >> 32) + (strobe, if age / period is odd)
+#
+# `since` is also a sequence lock: it is negative while the skew's variables are being replaced.
 #
 # All values are nanoseconds. The code follows the calling convention, and uses no memory but the stack.
 
         .set SECOND, 1000000000
         .set WALL_CLOCKS, 1 << 0 | 1 << 5 | 1 << 8 | 1 << 11    # REALTIME, its COARSE and its ALARM, TAI
+        .set MONOTONIC_CLOCKS, 1 << 1 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 9    # with RAW, COARSE and BOOTTIME
 
 since:  .quad 0
 offset: .quad 0
 drift:  .quad 0
 strobe: .quad 0
 period: .quad 0
+factor: .quad 0
+shift:  .quad 0
 
         jmp     clock_gettime                   # the entry points that `vdso` jumps to, 8 bytes apart
         .balign 8
@@ -33,12 +39,22 @@ clock_gettime:                                  # edi: clock, rsi: timespec
         jnz     2f
         cmp     $31, %edi                       # other clocks are devices, with negative numbers
         ja      2f
-        mov     $WALL_CLOCKS, %ecx
+        mov     $WALL_CLOCKS | MONOTONIC_CLOCKS, %ecx
         bt      %edi, %ecx
         jnc     2f
-        imul    $SECOND, (%rsi), %r8
-        add     8(%rsi), %r8
-        sub     since(%rip), %r8                # r8: age
+        imul    $SECOND, (%rsi), %rax
+        add     8(%rsi), %rax
+        imul    factor(%rip), %rax
+        mov     $WALL_CLOCKS, %ecx
+        bt      %edi, %ecx
+        jnc     3f
+        add     shift(%rip), %rax
+        mov     %rax, %r10                      # r10: time
+0:      mov     since(%rip), %r11
+        test    %r11, %r11
+        js      0b
+        mov     %r10, %r8
+        sub     %r11, %r8                       # r8: age
         mov     %r8, %rax
         imulq   drift(%rip)
         shrd    $32, %rdx, %rax
@@ -52,10 +68,11 @@ clock_gettime:                                  # edi: clock, rsi: timespec
         test    $1, %al
         jz      1f
         add     strobe(%rip), %r9
-1:      mov     since(%rip), %rax
+1:      lea     (%r11, %r9), %rax
         add     offset(%rip), %rax
-        add     %r9, %rax
-        xor     %edx, %edx
+        cmp     since(%rip), %r11
+        jne     0b
+3:      xor     %edx, %edx
         mov     $SECOND, %ecx
         div     %rcx
         mov     %rax, (%rsi)

@@ -34,22 +34,25 @@ from splitbrain.harness.worlds.clocks.ptrace import (
     RSI,
     RSP,
 )
-from splitbrain.harness.worlds.skew import Skew
+from splitbrain.harness.worlds.skew import NORMAL_SPEED, Skew, Speed
 
 CODE = bytes.fromhex(
-    "eb17660f1f440000e98f0000000f1f00e9b80000000f1f00ccb8e40000000f0585c0757783ff1f7772b9210900000fa3"
-    "f973684c690600ca9a3b4c0346084c2b0593ffffff4c89c048f72d99ffffff480facd0204d8d0c00488b0d99ffffff48"
-    "85c974134c89c0489948f7f9a80174074c030d79ffffff488b055affffff4803055bffffff4c01c831d2b900ca9a3b48"
-    "f7f14889064889560831c0c3574885f6740931ffb8600000000f05e82d0000005f4885ff74144889074889d031d2b9e8"
-    "03000048f7f14889470831c0c357e80a0000005f4885ff7403488907c34883ec1031ff4889e6e82effffff585ac3"
+    "eb17660f1f440000e9c50000000f1f00e9ee0000000f1f00ccb8e40000000f0585c00f85a900000083ff1f0f87a00000"
+    "00b9f30b00000fa3f90f839200000048690600ca9a3b48034608480faf059effffffb9210900000fa3f9736248030595"
+    "ffffff4989c24c8b1d5bffffff4d85db78f44d89d04d29d84c89c048f72d56ffffff480facd0204d8d0c00488b0d56ff"
+    "ffff4885c974134c89c0489948f7f9a80174074c030d36ffffff4b8d040b4803051bffffff4c3b1d0cffffff75a831d2"
+    "b900ca9a3b48f7f14889064889560831c0c3574885f6740931ffb8600000000f05e82d0000005f4885ff741448890748"
+    "89d031d2b9e803000048f7f14889470831c0c357e80a0000005f4885ff7403488907c34883ec1031ff4889e6e8f8feff"
+    "ff585ac3"
 )
 """The machine code of `vdso.S`, without the variables that precede it."""
-VARIABLES = struct.Struct("<5q")
+VARIABLES = struct.Struct("<6qQ")
+_SINCE_BYTES = 8
 _ENTRIES = {"__vdso_clock_gettime": 0, "__vdso_gettimeofday": 8, "__vdso_time": 16}
 """The vDSO functions that are replaced, and the offset of each replacement in `CODE`."""
 _DONE = 24
-_READING = range(CODE.index(b"\x4c\x2b\x05"), CODE.index(b"\x48\x03\x05") + 1)
-"""The offsets at which the code has read its first variable, but not yet its last."""
+_READING = range(CODE.index(b"\x4c\x8b\x1d"), CODE.index(b"\x4c\x3b\x1d"))
+"""The offsets at which the code has read the skew's first variable, but not yet its last."""
 
 _JUMP = struct.Struct("<Bi")
 _SYSCALL = b"\x0f\x05"
@@ -78,7 +81,7 @@ class _VdsoLayout(NamedTuple):
 def _read_layout() -> _VdsoLayout:
     """Return the layout of this kernel's vDSO. Raises ClockUnsupported if it cannot be patched."""
     if platform.machine() != "x86_64":
-        raise ClockUnsupported(f"clock faults need x86-64, and this machine is {platform.machine()}")
+        raise ClockUnsupported(f"changing clocks needs x86-64, and this machine is {platform.machine()}")
     with open("/proc/self/maps") as maps:
         areas = [line.split()[0].split("-") for line in maps if line.rstrip().endswith("[vdso]")]
     if not areas:
@@ -207,7 +210,7 @@ def is_patched(process: int) -> bool:
     return read_entry_points(process) == b"".join(_build_jump_instructions().values())
 
 
-def patch(process: int, skew: Skew, since_ns: int) -> None:
+def patch(process: int, skew: Skew, since_ns: int, speed: Speed = NORMAL_SPEED) -> None:
     """Skew the process's wall clock, by patching its vDSO while the process is briefly stopped.
 
     The clock behaves as if `skew` had been applied at the time `since_ns`. Raises ClockUnsupported if the
@@ -221,7 +224,7 @@ def patch(process: int, skew: Skew, since_ns: int) -> None:
                     with ptrace.block_signals(thread, signal.SIGTRAP):
                         while _is_at_unsafe_instruction(thread, process):
                             ptrace.resume_until_next_stop(thread, step=True)
-            write_patch(process, threads[0], skew, since_ns)
+            write_patch(process, threads[0], skew, since_ns, speed)
     except PermissionError as error:
         raise _make_ptrace_denied_error(error) from error
 
@@ -242,22 +245,45 @@ def _is_at_unsafe_instruction(thread: int, process: int) -> bool:
     )
 
 
-def write_patch(process: int, thread: int, skew: Skew, since_ns: int) -> None:
-    """Overwrite the vDSO clock functions of a stopped process with code that applies `skew`.
+def write_patch(process: int, thread: int, skew: Skew, since_ns: int, speed: Speed = NORMAL_SPEED) -> None:
+    """Overwrite the vDSO clock functions of a stopped process with code that applies `speed` and `skew`.
 
     `thread` is any thread of the process; ptrace writes to the memory through it.
     """
     base, layout = _find_vdso(process), _read_layout()
-    variables = VARIABLES.pack(
+    ptrace.write(thread, base + layout.room, _pack_variables(skew, since_ns, speed) + CODE)
+    for place, jump in _build_jump_instructions().items():
+        ptrace.write(thread, base + place, jump)
+
+
+def _pack_variables(skew: Skew, since_ns: int, speed: Speed) -> bytes:
+    return VARIABLES.pack(
         since_ns,
         round(skew.offset * 1e9),
         round(skew.drift * 2**32),
         round(skew.strobe * 1e9),
         round(skew.period * 1e9),
+        speed.factor,
+        speed.to_cluster_ns(0) & MINUS_ONE,  # the code computes modulo 2**64
     )
-    ptrace.write(thread, base + layout.room, variables + CODE)
-    for place, jump in _build_jump_instructions().items():
-        ptrace.write(thread, base + place, jump)
+
+
+def replace_skew(process: int, skew: Skew, since_ns: int, speed: Speed) -> None:
+    """Change the skew of a patched process without stopping it. `since_ns` must differ from the last one.
+
+    Raises OSError.
+    """
+    address, variables = _find_vdso(process) + _read_layout().room, _pack_variables(skew, since_ns, speed)
+    with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:
+        os.pwrite(memory.fileno(), b"\xff" * _SINCE_BYTES, address)
+        os.pwrite(memory.fileno(), variables[_SINCE_BYTES:], address + _SINCE_BYTES)
+        os.pwrite(memory.fileno(), variables[:_SINCE_BYTES], address)
+
+
+def has_skew(process: int, skew: Skew, since_ns: int, speed: Speed) -> bool:
+    """Return whether the process's vDSO applies this skew. Raises ProcessLookupError if it has exited."""
+    found = ptrace.read(process, _find_vdso(process) + _read_layout().room, VARIABLES.size)
+    return is_patched(process) and found == _pack_variables(skew, since_ns, speed)
 
 
 def unpatch(process: int) -> None:

@@ -210,7 +210,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Clock, list[set[int
     """Of a node that has these processes, one after the other; in the end the last ones."""
     processes: list[set[int]] = []
     monkeypatch.setattr(
-        "splitbrain.harness.worlds.clocks.node._list_processes",
+        "splitbrain.harness.worlds.clocks.node.list_processes",
         lambda: processes.pop(0) if processes[1:] else processes[0],
     )
     clock = Clock()

@@ -1,0 +1,258 @@
+"""Makes the clocks and timeouts of processes run faster than the host's.
+
+Rules
+-----
+1. Every thread is traced for its whole life. Without a tracer, the calls that `timeouts.FILTER` stops would
+   fail, so the kernel kills the thread if the tracer exits.
+2. A process has one tracer. `FastClock` therefore also applies clock faults, in place of `node.Clock`.
+3. Stops are handled in rounds, so that busy threads starve neither other threads nor the tracer's own work.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from splitbrain.harness.worlds import linux, seccomp
+from splitbrain.harness.worlds.clocks import ptrace, timeouts, vdso
+from splitbrain.harness.worlds.clocks.node import TICK_SECONDS, list_processes
+from splitbrain.harness.worlds.skew import NO_SKEW, Skew, Speed
+
+_PR_SET_PTRACER, _PR_SET_PTRACER_ANY = 0x59616D61, -1
+_ALL_THREADS = 1  # SECCOMP_FILTER_FLAG_TSYNC
+
+
+class FastClock:
+    """The tracer of processes that run at a higher speed. Use it from one thread only."""
+
+    is_tracing = True
+
+    def __init__(self, speed: Speed) -> None:
+        self._speed = speed
+        self._skew = NO_SKEW
+        self._since_ns = 0
+        """When the skew was set, in the cluster's time. 0 if none ever was."""
+        self._stops: dict[int, int] = {}
+        """The wait status of each thread that waits for `resume_stopped_threads`."""
+        self._calls: dict[int, timeouts.ShortenedCall] = {}
+        self._interrupted: dict[int, timeouts.ShortenedCall] = {}
+        self.paused_threads: set[int] = set()
+        """The threads that a stop signal has stopped. /proc does not tell them from other traced threads."""
+
+    # --- Clock faults
+
+    @property
+    def next_tick_ms(self) -> int | None:
+        """The milliseconds until `tick` is next due, or None if the clock is not skewed."""
+        return None if self._skew == NO_SKEW else self._speed.shorten(round(TICK_SECONDS * 1000))
+
+    def set_skew(self, skew: Skew) -> None:
+        """Apply `skew` to the wall clock of all processes on the node."""
+        self._skew, self._since_ns = skew, self._speed.to_cluster_ns(time.time_ns())
+        for process in list_processes():
+            self._apply_skew(process)
+        self._wake_overdue_threads()
+
+    def _apply_skew(self, process: int) -> None:
+        with suppress(OSError, vdso.ClockUnsupported):  # it has exited, or `read_time` will show the miss
+            vdso.replace_skew(process, self._skew, self._since_ns, self._speed)
+
+    def tick(self) -> None:
+        """Wake the threads whose deadline has passed on the skewed clock, when `next_tick_ms` says."""
+        if self._skew != NO_SKEW:
+            self._wake_overdue_threads()
+
+    def _wake_overdue_threads(self) -> None:
+        now_ns = self._speed.to_cluster_ns(time.time_ns()) + self._compute_skew_ns()
+        for thread, call in self._calls.items():
+            if call.wall_deadline_ns is not None and call.wall_deadline_ns <= now_ns:
+                with suppress(ProcessLookupError):
+                    ptrace.interrupt(thread)  # the call restarts, and times out at once
+
+    def _compute_skew_ns(self) -> int:
+        if not self._since_ns:
+            return 0
+        return self._skew.offset_ns_at(self._speed.to_cluster_ns(time.time_ns()) - self._since_ns)
+
+    def read_time(self, process: int) -> tuple[int, int] | None:
+        """Return two times in nanoseconds whose difference is the skew that the process's vDSO applies.
+
+        Return None if the process has exited or is paused.
+        """
+        with suppress(ProcessLookupError):
+            if process not in self.paused_threads:
+                is_skewed = vdso.has_skew(process, self._skew, self._since_ns, self._speed)
+                now_ns = time.time_ns()
+                return now_ns + (self._compute_skew_ns() if is_skewed else 0), now_ns
+        return None
+
+    # --- Traced threads
+
+    def trace_forked_children(self) -> None:
+        """Prepare each child that this process forks from now on for `trace_new_child`."""
+
+        def prepare_child() -> None:
+            ptrace.trace_me()
+            seccomp.install_filter(timeouts.FILTER)
+
+        os.register_at_fork(after_in_child=prepare_child)
+
+    def trace_new_child(self, child: int) -> None:
+        """Start tracing a forked child that has called exec.
+
+        Raises vdso.ClockUnsupported, after killing the child, if its clocks cannot be changed.
+        """
+        with suppress(ProcessLookupError):  # the init's reaper reports its exit
+            ptrace.seize_child(child, ptrace.FOLLOW_CALLS)
+            try:
+                vdso.write_patch(child, child, self._skew, self._since_ns, self._speed)
+            except vdso.ClockUnsupported:
+                os.kill(child, signal.SIGKILL)
+                raise
+            ptrace.resume(child)
+
+    def handle_ptrace_stop(self, thread: int, status: int) -> None:
+        """Note the ptrace stop of a thread. It stays stopped until `resume_stopped_threads`."""
+        self._stops[thread] = status
+
+    def handle_thread_exit(self, thread: int) -> None:
+        """Forget a thread that has exited."""
+        for threads in (self._stops, self._calls, self._interrupted):
+            threads.pop(thread, None)
+        self.paused_threads.discard(thread)
+
+    def resume_stopped_threads(self) -> None:
+        """Handle the stops that have been noted, and resume their threads."""
+        stops, self._stops = self._stops, {}
+        for thread, status in stops.items():
+            with suppress(ProcessLookupError):  # killed meanwhile
+                self._resume_thread(thread, status)
+
+    def _resume_thread(self, thread: int, status: int) -> None:
+        event, number = status >> 16, os.WSTOPSIG(status)
+        if event == ptrace.SECCOMP:
+            self._enter_call(thread)
+        elif number == ptrace.SYSCALL_EXIT:
+            self._leave_call(thread)
+        elif event == ptrace.STOP:  # a new thread, or one that is paused, continued or interrupted
+            if self._since_ns:  # a new process may have copied its parent's memory before the last change
+                self._apply_skew(thread)
+            if number == signal.SIGTRAP:
+                self.paused_threads.discard(thread)
+                ptrace.resume(thread)
+            else:
+                self.paused_threads.add(thread)
+                ptrace.listen(thread)
+        elif event == ptrace.EXEC:
+            for former in (thread, ptrace.get_former_id(thread)):
+                self.handle_thread_exit(former)
+            with suppress(OSError, vdso.ClockUnsupported):  # a 32-bit program keeps the host's time
+                vdso.write_patch(thread, thread, self._skew, self._since_ns, self._speed)
+            ptrace.resume(thread)
+        else:
+            ptrace.resume(thread, ptrace.get_pending_signal(status))
+
+    def _enter_call(self, thread: int) -> None:
+        interrupted = self._interrupted.pop(thread, None)
+        try:
+            call = timeouts.shorten_call(thread, self._speed, self._compute_skew_ns(), interrupted)
+        except OSError:  # a bad address or descriptor, which the kernel will report to the program
+            call = None
+        if call is None:
+            ptrace.resume(thread)
+        else:
+            self._calls[thread] = call
+            ptrace.resume_until_syscall_exit(thread)
+
+    def _leave_call(self, thread: int) -> None:
+        call = self._calls.pop(thread)
+        with suppress(OSError):  # another thread has unmapped the memory
+            if call.finish():
+                self._interrupted[thread] = call
+        ptrace.resume(thread)
+
+    def trace_until_exit(self) -> None:
+        """Serve the threads that this process traces until none is left. It must have no other children."""
+        with suppress(ChildProcessError):
+            while True:
+                thread, status = os.waitpid(-1, 0)
+                while thread:
+                    if os.WIFSTOPPED(status):
+                        self.handle_ptrace_stop(thread, status)
+                    else:
+                        self.handle_thread_exit(thread)
+                    thread, status = os.waitpid(-1, os.WNOHANG)
+                self.resume_stopped_threads()
+
+
+def accelerate_own_process(speed: Speed) -> None:
+    """Run the calling process, and all that it starts, at `speed` from now on. Raises vdso.ClockUnsupported.
+
+    A new child process becomes the tracer. No other thread may start a thread or process meanwhile.
+    """
+    process = os.getpid()
+
+    def attach() -> None:
+        vdso.patch(process, NO_SKEW, 0, speed)
+        for thread in ptrace.list_threads(process):
+            ptrace.seize(thread, ptrace.FOLLOW_CALLS)
+
+    # Yama lets only ancestors trace a process, unless it is told otherwise. Without Yama, prctl fails.
+    with suppress(OSError):
+        linux.prctl(_PR_SET_PTRACER, _PR_SET_PTRACER_ANY)
+    _, error = _run_in_child(attach, then=FastClock(speed).trace_until_exit)
+    with suppress(OSError):
+        linux.prctl(_PR_SET_PTRACER, 0)
+    if error:
+        raise vdso.ClockUnsupported(error)
+    try:
+        seccomp.install_filter(timeouts.FILTER, _ALL_THREADS)
+    except OSError as failure:
+        raise vdso.ClockUnsupported(f"the kernel refuses a seccomp filter ({failure.strerror})") from failure
+
+
+def why_unavailable() -> str | None:
+    """Return why processes cannot run faster on this machine, or None if they can.
+
+    To find out, this speeds up a temporary child process.
+    """
+
+    def try_faster_time() -> None:
+        speed = Speed(2)
+        accelerate_own_process(speed)
+        try:
+            select.epoll().poll(0.001)
+        except OSError as error:
+            raise vdso.ClockUnsupported(
+                f"epoll_pwait2 fails ({error.strerror}): it needs Linux 5.11, and a container's seccomp "
+                "profile must allow it"
+            ) from error
+
+    child, error = _run_in_child(try_faster_time)
+    os.waitpid(child, 0)
+    return error or None
+
+
+def _run_in_child(work: Callable[[], None], then: Callable[[], None] = lambda: None) -> tuple[int, str]:
+    """Fork, and wait until the child has done `work`. Return its pid, and its error message or "".
+
+    If `work` succeeds, the child goes on with `then`, without the descriptors that it inherited.
+    """
+    reader, writer = os.pipe()
+    if (child := os.fork()) == 0:
+        try:
+            signal.set_wakeup_fd(-1)
+            work()
+            os.closerange(0, os.sysconf("SC_OPEN_MAX"))
+            then()
+        except Exception as error:
+            os.write(writer, (str(error) or type(error).__name__).encode())
+        finally:
+            os._exit(0)
+    os.close(writer)
+    with open(reader, "rb") as messages:
+        return child, messages.read().decode()

@@ -1,0 +1,252 @@
+"""Shortens the timeouts of system calls, for processes whose clocks run faster than the host's.
+
+`FILTER` stops a thread when it enters a call with a timeout. `shorten_call` points the call at a shortened
+copy of the timeout, below the red zone of the thread's stack. The original may be read-only, or shared with
+other threads. When the call returns, `ShortenedCall.finish` restores the registers and the stack, and
+converts the remaining time that the kernel reports.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness.worlds import seccomp
+from splitbrain.harness.worlds.clocks import ptrace
+from splitbrain.harness.worlds.clocks.ptrace import (
+    MINUS_ONE,
+    ORIG_RAX,
+    R8,
+    R9,
+    R10,
+    RAX,
+    RDI,
+    RDX,
+    RIP,
+    RSI,
+    RSP,
+)
+from splitbrain.harness.worlds.skew import Speed
+
+_POLL, _SELECT, _NANOSLEEP, _SETITIMER, _SIGTIMEDWAIT, _FUTEX = 7, 23, 35, 38, 128, 202
+_RESTART_SYSCALL, _SEMTIMEDOP, _CLOCK_NANOSLEEP, _EPOLL_WAIT, _PSELECT, _PPOLL = 219, 220, 230, 232, 270, 271
+_EPOLL_PWAIT, _TIMERFD_SETTIME, _EPOLL_PWAIT2 = 281, 286, 441
+
+_ARGUMENTS = (RDI, RSI, RDX, R10, R8, R9)
+_RED_ZONE_BYTES = 128
+_SECOND, _MILLISECOND, _MICROSECOND = 10**9, 10**6, 10**3
+
+_REALTIME, _MONOTONIC = 0, 1
+_WALL_CLOCKS, _MONOTONIC_CLOCKS = (0, 8, 11), (1, 7, 9)
+"""The clocks on which a thread can wait, except those that count processor time."""
+_ABSOLUTE = 1
+"""TIMER_ABSTIME and TFD_TIMER_ABSTIME."""
+_FUTEX_COMMAND, _FUTEX_CLOCK_REALTIME = 0x7F, 256
+_FUTEX_WAIT, _FUTEX_LOCK_PI = 0, 6
+_FUTEX_TIMED_COMMANDS = (_FUTEX_WAIT, _FUTEX_LOCK_PI, 9, 11, 13)  # WAIT_BITSET, WAIT_REQUEUE_PI, LOCK_PI2
+
+_ERESTARTNOHAND, _ERESTART_RESTARTBLOCK = -514 & MINUS_ONE, -516 & MINUS_ONE
+"""Results of an interrupted call. Unless a signal handler runs, the kernel repeats the call after the first,
+and continues it with restart_syscall after the second."""
+
+
+class _Signature(NamedTuple):
+    """The arguments through which a system call takes and returns times."""
+
+    timeout: int
+    """The index of the pointer to the timeout."""
+    remaining: int | None = None
+    """The index of the pointer through which the kernel returns the remaining time."""
+    unit_ns: int = 1
+    """The unit of a time's second field: 1 in a timespec, and 1000 in a timeval."""
+    times: int = 1
+    """2 for a timer, which has an interval and then a first expiry."""
+
+
+_SIGNATURES = {
+    _FUTEX: _Signature(3),
+    _EPOLL_PWAIT2: _Signature(3),
+    _NANOSLEEP: _Signature(0, remaining=1),
+    _CLOCK_NANOSLEEP: _Signature(2, remaining=3),
+    _SELECT: _Signature(4, remaining=4, unit_ns=_MICROSECOND),
+    _PSELECT: _Signature(4, remaining=4),
+    _PPOLL: _Signature(2, remaining=2),
+    _SIGTIMEDWAIT: _Signature(2),
+    _SEMTIMEDOP: _Signature(3),
+    _TIMERFD_SETTIME: _Signature(2, remaining=3, times=2),
+    _SETITIMER: _Signature(1, remaining=2, unit_ns=_MICROSECOND, times=2),
+}
+_MILLISECONDS = {_EPOLL_WAIT: 3, _EPOLL_PWAIT: 3, _POLL: 2}
+"""The calls that take an int of milliseconds, with its index."""
+
+
+def _assemble_filter() -> bytes:
+    allow, trace = seccomp.give(seccomp.ALLOW), seccomp.give(seccomp.TRACE)
+    rules = {
+        number: seccomp.if_argument_is_null(signature.timeout, allow) + trace
+        for number, signature in _SIGNATURES.items()
+    }
+    for number, index, mask, values in (
+        (_FUTEX, 1, _FUTEX_COMMAND, _FUTEX_TIMED_COMMANDS),
+        (_CLOCK_NANOSLEEP, 0, 0xFFFFFFFF, (*_WALL_CLOCKS, *_MONOTONIC_CLOCKS)),
+        (_SETITIMER, 0, 0xFFFFFFFF, (0,)),  # ITIMER_REAL; the others count processor time
+    ):
+        rules[number] = b"".join(
+            seccomp.if_argument_equals(index, one, rules[number], mask) for one in values
+        )
+    for number, index in _MILLISECONDS.items():
+        is_endless = seccomp.if_argument_above(index, 0x7FFFFFFF, allow)
+        rules[number] = is_endless + seccomp.if_argument_above(index, 0, trace)
+    return seccomp.assemble_filter({**rules, _RESTART_SYSCALL: trace})
+
+
+FILTER = _assemble_filter()
+"""The seccomp filter that stops a thread for its tracer at each call with a timeout."""
+
+
+class ShortenedCall:
+    """A system call whose timeout is shortened. The methods need its thread stopped, and raise OSError."""
+
+    def __init__(self, thread: int, registers: list[int], speed: Speed) -> None:
+        self._thread = thread
+        self._registers = registers
+        """The registers as the program set them."""
+        self._speed = speed
+        self._signature = _SIGNATURES.get(registers[ORIG_RAX])
+        self._changed: dict[int, int] = {}
+        self._copy_address = 0
+        self._overwritten: list[int] = []
+        self._is_absolute = False
+        self.wall_deadline_ns: int | None = None
+        """The time of the node's wall clock until which the thread waits, if the call has such a deadline."""
+
+    def _get_argument(self, index: int) -> int:
+        return self._registers[_ARGUMENTS[index]]
+
+    def shorten(self, skew_ns: int) -> bool:
+        """Shorten the timeout of a call that is about to run, and return whether anything was changed.
+
+        `skew_ns` is the current error of the node's wall clock.
+        """
+        if self._signature is not None:
+            self._shorten_pointed_timeout(self._signature, skew_ns)
+        else:
+            self._shorten_milliseconds(self._registers[ORIG_RAX])
+        if self._changed:
+            registers = self._registers.copy()
+            for register, value in self._changed.items():
+                registers[register] = value
+            ptrace.set_registers(self._thread, registers)
+        return bool(self._changed)
+
+    def _shorten_milliseconds(self, number: int) -> None:
+        index = _MILLISECONDS[number]
+        milliseconds = self._get_argument(index) & 0xFFFFFFFF
+        if number == _POLL:  # ppoll is finer, but would start its timeout anew after each ignored signal
+            self._changed[_ARGUMENTS[index]] = self._speed.shorten(milliseconds)
+            return
+        # Whole milliseconds are too coarse for the timers of an event loop.
+        self._pass_copy(index, divmod(self._speed.shorten(milliseconds * _MILLISECOND), _SECOND))
+        self._changed[ORIG_RAX] = _EPOLL_PWAIT2
+        if number == _EPOLL_WAIT:
+            self._changed[R8] = 0  # no signal mask
+
+    def _shorten_pointed_timeout(self, signature: _Signature, skew_ns: int) -> None:
+        times = self._read_times(self._get_argument(signature.timeout), signature)
+        if times is None or (not any(times) and signature.times == 1):
+            return
+        shortened = [self._speed.shorten(time) for time in times]
+        clock = self._find_deadline_clock()
+        self._is_absolute = clock is not None
+        if clock in _WALL_CLOCKS and times[-1]:  # zero disarms a timer
+            shortened[-1] = max(1, self._speed.to_host_ns(times[-1] - skew_ns))
+            self.wall_deadline_ns = times[-1]
+        self._pass_copy(signature.timeout, _encode_times(shortened, signature.unit_ns))
+
+    def _find_deadline_clock(self) -> int | None:
+        """Return the clock of the call's absolute deadline, or None if its timeout is relative."""
+        number, first, second = self._registers[ORIG_RAX], self._get_argument(0), self._get_argument(1)
+        if number == _FUTEX and (command := second & _FUTEX_COMMAND) != _FUTEX_WAIT:
+            return _REALTIME if second & _FUTEX_CLOCK_REALTIME or command == _FUTEX_LOCK_PI else _MONOTONIC
+        if number == _CLOCK_NANOSLEEP and second & _ABSOLUTE:
+            return first & 0xFFFFFFFF
+        if number == _TIMERFD_SETTIME and second & _ABSOLUTE:
+            info = Path(f"/proc/{self._thread}/fdinfo/{first & 0xFFFFFFFF}").read_text()
+            return int(found[1]) if (found := re.search(r"^clockid: (\d+)", info, re.MULTILINE)) else None
+        return None
+
+    def _read_times(self, address: int, signature: _Signature) -> list[int] | None:
+        """Return the times at `address` in nanoseconds, or None if the kernel would reject them."""
+        words = ptrace.peek_words(self._thread, address, 2 * signature.times)
+        seconds, fractions = words[::2], [word * signature.unit_ns for word in words[1::2]]
+        # select accepts a million microseconds or more.
+        if min(words) < 0 or (max(fractions) >= _SECOND and self._registers[ORIG_RAX] != _SELECT):
+            return None
+        return [whole * _SECOND + fraction for whole, fraction in zip(seconds, fractions, strict=True)]
+
+    def _pass_copy(self, index: int, words: Sequence[int]) -> None:
+        """Write `words` below the stack's red zone, and point the argument at `index` to them."""
+        self._copy_address = (self._registers[RSP] - _RED_ZONE_BYTES - 8 * len(words)) & ~7
+        self._overwritten = ptrace.peek_words(self._thread, self._copy_address, len(words))
+        ptrace.poke_words(self._thread, self._copy_address, words)
+        self._changed[_ARGUMENTS[index]] = self._copy_address
+
+    def finish(self) -> bool:
+        """Undo the changes to a call that has returned. Return whether restart_syscall may continue it."""
+        registers = ptrace.get_registers(self._thread)
+        result = registers[RAX]
+        if result == _ERESTART_RESTARTBLOCK and self._is_absolute:
+            registers[RAX] = _ERESTARTNOHAND  # the deadline is then converted anew, with the current skew
+        for register in self._changed:
+            registers[register] = self._registers[register]
+        ptrace.set_registers(self._thread, registers)
+        try:
+            if self._signature is not None:
+                self._convert_remaining_time(self._signature, result)
+        finally:
+            ptrace.poke_words(self._thread, self._copy_address, self._overwritten)
+            self._changed, self._overwritten = {}, []
+        return registers[RAX] == _ERESTART_RESTARTBLOCK
+
+    def _convert_remaining_time(self, signature: _Signature, result: int) -> None:
+        if signature.remaining is None or not (target := self._get_argument(signature.remaining)):
+            return
+        if signature.remaining == signature.timeout:
+            source = self._copy_address
+        elif result == (0 if signature.times == 2 else _ERESTART_RESTARTBLOCK):
+            source = target
+        else:
+            return  # the kernel has written nothing
+        if (times := self._read_times(source, signature)) is not None:
+            lengthened = [time * self._speed.factor for time in times]
+            ptrace.poke_words(self._thread, target, _encode_times(lengthened, signature.unit_ns))
+
+    def is_continued_by(self, registers: Sequence[int]) -> bool:
+        """Return whether a restart_syscall with these registers continues this call."""
+        return all(registers[one] == self._registers[one] for one in (RIP, RSP, *_ARGUMENTS))
+
+
+def shorten_call(
+    thread: int, speed: Speed, skew_ns: int, interrupted: ShortenedCall | None
+) -> ShortenedCall | None:
+    """Shorten the timeout of the call at which `FILTER` has stopped the thread. Raises OSError.
+
+    Return the call if it must be finished when it returns. `interrupted` is the thread's last call, if
+    restart_syscall may continue it.
+    """
+    registers = ptrace.get_registers(thread)
+    number = registers[ORIG_RAX]
+    if number == _RESTART_SYSCALL:
+        return interrupted if interrupted is not None and interrupted.is_continued_by(registers) else None
+    if number not in _SIGNATURES and number not in _MILLISECONDS:
+        return None  # a filter of the program's own has stopped it
+    call = ShortenedCall(thread, registers, speed)
+    return call if call.shorten(skew_ns) else None
+
+
+def _encode_times(times_ns: Sequence[int], unit_ns: int) -> list[int]:
+    """Return the fields of a timespec or timeval for each time, rounded up to `unit_ns`."""
+    pairs = (divmod(-(-time // unit_ns), _SECOND // unit_ns) for time in times_ns)
+    return [word for seconds, fraction in pairs for word in (min(seconds, MINUS_ONE >> 1), fraction)]

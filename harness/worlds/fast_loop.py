@@ -1,0 +1,85 @@
+"""An event loop that keeps the time of a cluster whose clocks run faster than the machine's.
+
+The schedule, the clients' timeouts and the history all take their time from the event loop, so none of them
+needs to know the speed. Only a wait for real work does: `stretch` keeps its real length.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import selectors
+import time
+from collections.abc import Coroutine, Iterator
+from contextlib import contextmanager
+from typing import Any, Protocol, TypeVar, runtime_checkable
+
+from splitbrain.harness.worlds.skew import Speed
+
+_Result = TypeVar("_Result")
+
+
+@runtime_checkable
+class FastCluster(Protocol):
+    """A cluster whose clocks and timeouts can run faster. Its world must use `run`."""
+
+    async def set_speed(self, speed: Speed) -> None:
+        """Run all future processes and clients at `speed`, which is relative to this machine's clocks.
+
+        Call it once, before any is started. Raises SetupError, which names what a node lacks.
+        """
+        ...
+
+
+class _FastSelector(selectors.DefaultSelector):
+    factor = 1
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        return super().select(timeout and timeout / self.factor)
+
+
+class FastLoop(asyncio.SelectorEventLoop):
+    """An event loop whose time passes `factor` times as fast as the machine's. The factor is 1 at first."""
+
+    def __init__(self) -> None:
+        self._fast_selector = _FastSelector()
+        self._real_anchor = self._own_anchor = 0.0
+        super().__init__(self._fast_selector)
+
+    @property
+    def factor(self) -> int:
+        return self._fast_selector.factor
+
+    def set_factor(self, factor: int) -> None:
+        """Change the speed without a jump in time."""
+        self._own_anchor, self._real_anchor = self.time(), time.monotonic()
+        self._fast_selector.factor = factor
+
+    def time(self) -> float:
+        return self._own_anchor + (time.monotonic() - self._real_anchor) * self._fast_selector.factor
+
+
+def run(main: Coroutine[Any, Any, _Result]) -> _Result:
+    """Run `main` on a new `FastLoop`, as `asyncio.run` does, and return its result."""
+    with asyncio.Runner(loop_factory=FastLoop) as runner:
+        return runner.run(main)
+
+
+@contextmanager
+def run_faster(factor: int) -> Iterator[None]:
+    """Speed the running loop up within the block. Unless `factor` is 1, it must be a `FastLoop`."""
+    if factor == 1:
+        yield
+        return
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, FastLoop)
+    loop.set_factor(factor)
+    try:
+        yield
+    finally:
+        loop.set_factor(1)
+
+
+def stretch(real_seconds: float) -> float:
+    """Return the seconds of the running loop's time that pass in `real_seconds`."""
+    loop = asyncio.get_running_loop()
+    return real_seconds * loop.factor if isinstance(loop, FastLoop) else real_seconds
