@@ -27,13 +27,15 @@ from splitbrain.harness.store import (
     TestRecord,
     VerdictSettingsRecord,
 )
+from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
 _HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses whose available faults depend on the host, and not only on the world."""
 
 if TYPE_CHECKING:
+    from splitbrain.harness.history import History
     from splitbrain.harness.store.spec import Spec
-    from splitbrain.harness.systems import Options, System
+    from splitbrain.harness.systems import Options, Promise, System
     from splitbrain.harness.test import Checker, Test, Workload
     from splitbrain.harness.worlds import World
 
@@ -45,6 +47,8 @@ def new_test_record(spec: Spec) -> TestRecord:
     `registry.UnknownName` if the spec's workload is unknown.
     """
     name = re.sub(r"[^\w.-]+", "-", f"{find_workload(spec.workload).name}-{spec.nemesis}")
+    if spec.world == "sim":  # a scenario may come from a faster run, but virtual time has no speed
+        spec = msgspec.structs.replace(spec, speed=1)
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
 
 
@@ -328,6 +332,8 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in own]
+    if test.options.speed != 1 and _has_time_bound(test.promise):
+        judges = [_TimeBoundChecker(one) for one in judges]
     if compared:
         # Replicas must converge even if the system does not give the workload's promise.
         judges.append(
@@ -337,8 +343,32 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
         )
     if test.promise is not None and test.promise.totally_available:
         available = TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED))
-        judges.append(restrict_checker_to_promise(available, test.promise, test.nodes))
+        restricted = restrict_checker_to_promise(available, test.promise, test.nodes)
+        judges.append(restricted if test.options.speed == 1 else _TimeBoundChecker(restricted))
     return [*judges, faults]
+
+
+def _has_time_bound(promise: Promise | None) -> bool:
+    """Return whether reads may be stale for a while, so that a late write can look like a lost one."""
+    if promise is None:
+        return False
+    model = (promise.model or "").partition(",")[0]
+    return promise.staleness is not None or model in ("consistent-prefix", "eventual")
+
+
+class _TimeBoundChecker:
+    """A wrapper for a checker whose violations may come from a lack of time, which a higher speed causes."""
+
+    def __init__(self, checker: Checker) -> None:
+        self._checker = checker
+        self.name = checker.name
+
+    def check(self, history: History) -> Verdict:
+        verdict = self._checker.check(history)
+        if verdict.valid != "invalid":
+            return verdict
+        excuses = [*verdict.details.get(EXCUSED_BY, ()), "speed"]
+        return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})
 
 
 def explain_missing_promise(test: Test) -> str | None:

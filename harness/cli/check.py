@@ -323,6 +323,7 @@ def _check_stored_run_or_history_file(
     from splitbrain.harness.assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
     from splitbrain.harness.run.checking import check_and_write_results, judge
+    from splitbrain.harness.run.speed import list_speed_problems
 
     _validate_stored_run(path)
     is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
@@ -349,14 +350,15 @@ def _check_stored_run_or_history_file(
         ) if results.outcome == "unknown" else None
     test = load_stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
     checkers, safety_only = build_checkers(test), test.nemesis.safety_only
+    faster = list_speed_problems(test.options.speed)
     try:
         earlier = store.read_results(path)
     except FileNotFoundError:
-        results = check_and_write_results(path, history, checkers, [], safety_only)
+        results = check_and_write_results(path, history, checkers, faster, safety_only)
         if index.exists(root := path.resolve().parents[1]):
             index.refresh(root, sys.stderr)
         return results, None
-    return judge(history, checkers, earlier.problems, safety_only), None
+    return judge(history, checkers, [*earlier.problems, *faster], safety_only), None
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from splitbrain.harness.assembly import (
     add_metadata_to_record,
     build_checkers,
     build_in_process_checkers,
+    build_test,
     copy_adapter_and_workload_sources,
 )
 from splitbrain.harness.execution.inspection import keep_cluster_running_for_inspection
@@ -25,6 +26,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import (
     decide_outcome,
     judge,
+    needs_normal_speed,
     withdraw_if_excused,
     write_results_and_report,
 )
@@ -73,13 +75,16 @@ def execute(
     `is_trial` marks a hunt's run: if it passes, it gets no report or scenario. The caller updates the index.
     `crowding` measures the CPU load, so that a timeout on an overloaded machine is not blamed on the system.
 
+    If a run at a higher speed misses a time bound, it is repeated at normal speed. `began` is then called
+    again, and the second run is returned.
+
     Raises MissingDependency if a dependency is not installed, and StoreError or UnwritableHistory if no event
     can be written. Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
     """
     if (missing := find_missing_run_dependency(test, world)) is not None:
         raise MissingDependency(missing)
     try:
-        record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
+        planned = record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
     except SetupError as error:
         raise MissingDependency(str(error)) from error
     directory = store.create_run_directory(root, record.name).resolve()
@@ -111,7 +116,30 @@ def execute(
                 pass  # the store is full, which the results say already
     if not is_trial:
         index.refresh(directory.parents[1], terminal)
-    return directory, results
+    if not needs_normal_speed(results):
+        return directory, results
+    if any(problem.kind in ("interrupted", "store") for problem in results.problems):
+        return directory, results
+    terminal.write(f"{directory} missed a time bound at --speed={record.speed}. Repeating at normal speed.\n")
+    normal = reset_speed(planned)
+    return execute(
+        normal,
+        build_test(normal),
+        world,
+        root,
+        terminal,
+        soon=soon,
+        stop_on_violation=stop_on_violation,
+        began=began,
+        is_trial=is_trial,
+        crowding=None if crowding is None else CpuLoadMonitor(),
+    )
+
+
+def reset_speed(record: TestRecord) -> TestRecord:
+    """Return the record of the same run at normal speed, starting now."""
+    command = [word for word in record.command if not word.startswith("--speed=")]
+    return msgspec.structs.replace(record, speed=1, command=command, started=store.format_current_time())
 
 
 def _check_trial_history(

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 
+from splitbrain.harness.hunt.speed import count_slowdowns
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord
 
@@ -24,7 +25,9 @@ class TrialStatistics:
     event that the search space declares, they list the trials in which the event occurred.
     """
 
-    def __init__(self, entries: Iterable[EntryRecord] = ()) -> None:
+    def __init__(self, entries: Sequence[EntryRecord] = ()) -> None:
+        self.slowdowns = count_slowdowns(entries)
+        """How often the highest speed is halved, because faster trials came to no verdict."""
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()

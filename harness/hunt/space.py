@@ -13,8 +13,10 @@ from splitbrain import workloads
 from splitbrain.harness import assembly, registry
 from splitbrain.harness.execution import find_missing_run_dependency
 from splitbrain.harness.faults.kinds import DISK, MAINTENANCE, NETWORK
+from splitbrain.harness.hunt import speed
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
+    REAL_WORLD,
     SIMULATED_WORLD,
     Options,
     get_option_value,
@@ -53,6 +55,8 @@ class TrialSpace:
     """Whether the adapter can name a leader at which to aim."""
     left_out: Mapping[str, str]
     """The faults and settings that no trial can have, each with the reason."""
+    highest_speed: int = 1
+    """The highest `--speed` that may be drawn."""
 
     @property
     def features(self) -> dict[str, list[str]]:
@@ -90,6 +94,12 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     if is_local and (missing := find_missing_run_dependency(test, world)) is not None:
         raise PlanError(missing)
     settings, left_out = _select_settings_to_vary(test, declared, can_ask=is_local and not world.foreign)
+    highest_speed = 1
+    # Only in `netns` is this machine known to be the one that has to afford the speed.
+    if is_local and world.name == REAL_WORLD and get_option_value(given, "speed") is None:
+        highest_speed = speed.compute_highest_speed(system.fault_seconds(test.options))
+    if highest_speed > 1 and (why := speed.explain_missing_speed(world)) is not None:
+        highest_speed, left_out["speed"] = 1, why
     return TrialSpace(
         fixed=fixed,
         workloads=promised,
@@ -105,6 +115,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         can_hold_messages=NETWORK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         has_leader=type(system).leader is not System.leader,
         left_out={**test.nemesis.skipped, **left_out},
+        highest_speed=highest_speed,
     )
 
 

@@ -15,12 +15,13 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Literal
 
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.faults import TrialFaults, draw_faults
 from splitbrain.harness.hunt.space import TrialSpace
@@ -92,6 +93,7 @@ def draw_trial(
             words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
         words += [f"--nodes={nodes}"] if nodes else []
         words += _draw_timing_options(space, given, assembly.find_workload(name), faults, is_high, random)
+        words += _draw_speed_option(space, words, settings, experience, seed)
         # The user's options come last, so they override the drawn ones.
         options = parse_options([*words, *space.fixed])
         entry = plan.build_entry(options, name, seed)
@@ -169,6 +171,17 @@ def _draw_timing_options(
         length = min(_LENGTHS) if is_high else random.choice(_LENGTHS)
         seconds = max(seconds, unit * length, 2.25 * interval)  # a lead-in and two turns
     yield f"--time-limit={seconds:g}"
+
+
+def _draw_speed_option(
+    space: TrialSpace, words: Sequence[str], settings: Settings, experience: TrialStatistics, seed: int
+) -> list[str]:
+    """Return the `--speed` option of the trial that `words` describe, or nothing for normal speed."""
+    if space.highest_speed == 1 or settings != "some":  # the first two trials show whether the system starts
+        return []
+    rate = get_option_value(parse_options([*words, *space.fixed]), "rate") or Workload.rate
+    factor = speed.draw_speed(space.highest_speed, experience.slowdowns, rate, Random(f"{seed}/speed"))
+    return [f"--speed={factor}"] if factor > 1 else []
 
 
 def _draw_settings(space: TrialSpace, settings: Settings, random: Random) -> Iterator[str]:

@@ -341,4 +341,4 @@ class _EntryRequirements:
         if entry.world == SIMULATED_WORLD:
             return cls(_SWEEP_SECONDS, places)
         run = resolve.build_spec(options, entry.workload, entry.nemesis)
-        return cls(run.time_limit + _OVERHEAD_SECONDS, places)
+        return cls(run.time_limit / run.speed + _OVERHEAD_SECONDS, places)

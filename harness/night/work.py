@@ -35,7 +35,7 @@ from queue import SimpleQueue
 import msgspec
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.execution import MissingDependency, execute
+from splitbrain.harness.execution import MissingDependency, execute, reset_speed
 from splitbrain.harness.night import import_path, plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.checking import write_results_and_report
@@ -85,6 +85,8 @@ class EntryRunner:
         self._deadline = time.monotonic() + job.seconds
         self._send_update = send_update
         self._trial = job.trial
+        self._needs_normal_speed = False
+        """Whether a run at a higher speed has missed a time bound. Reruns then have normal speed."""
 
     def run(self) -> None:
         """Run the plan entry, rerun it if necessary, and report its final state to the scheduler."""
@@ -123,7 +125,8 @@ class EntryRunner:
         return time.monotonic() < self._deadline
 
     def _make_test_record(self) -> TestRecord:
-        return resolve.build_test_record(self._options, self.entry.workload, self.entry.nemesis)
+        record = resolve.build_test_record(self._options, self.entry.workload, self.entry.nemesis)
+        return reset_speed(record) if self._needs_normal_speed else record
 
     def _run_once(
         self, test_record: TestRecord, failed: sweep.SeedResultWithHistory | None = None
@@ -135,8 +138,13 @@ class EntryRunner:
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
         def on_run_started(directory: Path) -> None:
+            if done.folder is None:
+                entry.runs.append(done)
+            else:  # the run is repeated at normal speed, and the faster one stays without a verdict
+                self._needs_normal_speed = True
+                entry.runs.insert(-1, RunRecord(folder=done.folder, seed=done.seed))
+                trial.delete_node_data(self._root / done.folder)
             done.folder = directory.relative_to(self._root.resolve()).as_posix()
-            entry.runs.append(done)
             self._send_update(entry)
 
         test = assembly.build_test(test_record)

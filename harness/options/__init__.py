@@ -19,7 +19,12 @@ from typing import Any, Literal, NoReturn, TypeAlias
 
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.limits import OPTION_HELP, override_limits
-from splitbrain.harness.options.numbers import parse_count, parse_positive_number, validate_shell_command
+from splitbrain.harness.options.numbers import (
+    parse_count,
+    parse_positive_number,
+    parse_speed,
+    validate_shell_command,
+)
 
 Command = Literal["test", "night", "hunt", "plan", "sweep", "shrink"]
 """A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""
@@ -238,6 +243,18 @@ TABLE: Sequence[Option] = (
         field="time_limit",
         parse=parse_positive_number,
         metavar="SECONDS",
+    ),
+    Option(
+        "speed",
+        "run the clocks and timeouts of real processes this many times as fast; all other times are then "
+        "the cluster's (default: {default})",
+        field="speed",
+        commands=_IN_ANY_WORLD,
+        parse=parse_speed,
+        metavar="FACTOR",
+        default=1,
+        default_text="drawn for systems with long timeouts",
+        defaults={"hunt": None},
     ),
     Option(
         "seed",

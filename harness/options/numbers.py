@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import shlex
 from argparse import ArgumentTypeError
+from contextlib import suppress
 
 
 def parse_count(text: str) -> int:
@@ -16,6 +17,18 @@ def parse_count(text: str) -> int:
     if value < 1:
         raise ArgumentTypeError(f"must be a whole number of at least 1, not {text!r}")
     return value
+
+
+def parse_speed(text: str) -> int:
+    """Parse a whole number from 1 to `SPEED_MAX`."""
+    from splitbrain.harness.worlds.skew import (
+        SPEED_MAX,  # imported late: pytest loads this module at its start
+    )
+
+    with suppress(ValueError):
+        if 1 <= int(text) <= SPEED_MAX:
+            return int(text)
+    raise ArgumentTypeError(f"must be a whole number from 1 to {SPEED_MAX}, not {text!r}")
 
 
 def parse_positive_number(text: str) -> float:

@@ -8,6 +8,7 @@ import shutil
 from splitbrain.harness import limits
 from splitbrain.harness.options import (
     IN_MEMORY,
+    SIMULATED_WORLD,
     TABLE,
     Options,
     WrongOption,
@@ -33,6 +34,7 @@ def validate_options(options: Options) -> None:
         _check_world_options(options)
         nodes = len(resolve.list_node_names(options)) // get_option_value(options, "datacenters")
         _check_datacenters(options)
+        _check_speed(options)
         _check_settings(options)
         _check_bug_option(options)
     except (registry.UnknownName, SetupError) as error:
@@ -105,6 +107,18 @@ def _check_fault_options(options: Options) -> None:
         raise WrongOption(f"--fault-duration={duration:g}: it must be shorter than --interval={interval:g}")
     if get_option_value(options, "upgrade-to") and not nemeses & {"upgrade", "all"}:
         raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
+
+
+def _check_speed(options: Options) -> None:
+    """Raise WrongOption if `--speed` is given for nodes whose clocks the harness cannot speed up."""
+    if (speed := get_option_value(options, "speed")) in (None, 1):
+        return
+    if (world := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
+        raise WrongOption(f"--speed={speed}: it speeds up real processes, and the {world} world has none")
+    if resolve.is_using_running_cluster(options):
+        raise WrongOption(f"--speed={speed}: processes that are already running cannot be sped up")
+    if get_option_value(options, "clocks") is not None:
+        raise WrongOption(f"--speed={speed}: it would multiply the jumps of --clocks=hosts; leave one out")
 
 
 def _check_settings(options: Options) -> None:

@@ -60,9 +60,11 @@ class Run:
 
         It is computed as the history file's modification time minus the history's duration. If the result is
         implausible, for example because the file was copied, the start time in test.json is used instead.
-        That time is too early by the length of the set-up.
+        That time is too early by the length of the set-up. A run at a higher speed records the time itself.
         """
         try:
+            if self.test is not None and self.test.cluster_started is not None:
+                return datetime.fromisoformat(self.test.cluster_started)
             started = datetime.fromisoformat(self.test.started if self.test is not None else "")
             written = (self.directory / "history.jsonl").stat().st_mtime
         except (OSError, ValueError):

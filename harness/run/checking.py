@@ -9,6 +9,8 @@ Rules
    excuse only a system that does not serve. A promise that could not be checked stays unknown.
 4. A time bound holds in a healthy cluster. If a problem shows that the cluster was not healthy, a verdict
    that rests only on such a bound is `unknown`, and the problem decides the outcome.
+5. A higher speed is such a problem, but only if the run has missed a time bound. It excuses every verdict
+   on liveness too.
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ _BY_PROBLEM: Mapping[str, Outcome] = {
     "harness": "unknown",
     "store": "unknown",
     "crowded": "unknown",
+    "speed": "unknown",
     "interrupted": "valid",
 }
 
@@ -64,7 +67,11 @@ _EXCUSE_REASONS = {
     "crash": "a node had crashed",
     "recovery": "the system had not recovered",
     "crowded": "the processors were saturated",
+    "speed": "the cluster ran faster than normal",
 }
+
+_TIMED = ("recovery", "no-success", "injection", "crowded")
+"""The problems that a lack of time can cause."""
 
 
 def judge(
@@ -78,7 +85,9 @@ def judge(
     Set `safety_only` if the faults were so severe that the system need not recover. Then only safety
     violations and errors of the harness affect the outcome.
     """
-    verdicts = [withdraw_if_excused(check(one, history, CHECK_TIMEOUT), problems) for one in checkers]
+    verdicts = [check(one, history, CHECK_TIMEOUT) for one in checkers]
+    problems = _drop_speed_unless_late(verdicts, problems, safety_only)
+    verdicts = [withdraw_if_excused(verdict, problems) for verdict in verdicts]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
     counts = _count_outcomes(history)
     return Results(
@@ -92,9 +101,37 @@ def judge(
     )
 
 
+def _drop_speed_unless_late(
+    verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
+) -> Sequence[Problem | ProblemRecord]:
+    """Return the problems, without that of a higher speed unless the run fails after a missed time bound."""
+    speed = [problem for problem in problems if problem.kind == "speed"][:1]
+    others = [problem for problem in problems if problem.kind != "speed"]
+    is_late = any(problem.kind in _TIMED for problem in others) or any(
+        "speed" in _list_excuses(verdict) for verdict in verdicts
+    )
+    if speed and is_late and decide_outcome(verdicts, others, safety_only)[0] not in store.KEPT:
+        return [*speed, *others]
+    return others
+
+
+def _list_excuses(verdict: Verdict) -> Sequence[str]:
+    """Return the kinds of problem after which the verdict's violations prove nothing."""
+    if verdict.valid != "invalid":
+        return ()
+    excuses = verdict.details.get(EXCUSED_BY, ())
+    return [*excuses, "speed"] if "crowded" in excuses or verdict.outcome == "liveness" else excuses
+
+
+def needs_normal_speed(results: Results) -> bool:
+    """Return whether a run at a higher speed has no verdict, because it has missed a time bound."""
+    kinds = {problem.kind for problem in results.problems}
+    return "speed" in kinds and results.outcome not in store.FAILED
+
+
 def withdraw_if_excused(verdict: Verdict, problems: Sequence[Problem | ProblemRecord]) -> Verdict:
     """Return the verdict, or an `unknown` one with the same evidence if a problem explains its violations."""
-    excuses = verdict.details.get(EXCUSED_BY, ()) if verdict.valid == "invalid" else ()
+    excuses = _list_excuses(verdict)
     for kind, reason in _EXCUSE_REASONS.items():
         if kind in excuses and any(problem.kind == kind for problem in problems):
             summary = f"This proves nothing, because {reason}: {verdict.summary}"
@@ -122,7 +159,7 @@ def decide_outcome(
         for verdict in verdicts
         if not (safety_only and verdict.outcome == "liveness")
     ]
-    if any(problem.kind == "crowded" for problem in problems):
+    if any(problem.kind in ("crowded", "speed") for problem in problems):
         reasons = [reason for reason in reasons if reason[0] != "no liveness"]
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))

@@ -36,6 +36,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -52,6 +53,7 @@ from splitbrain.harness.run.phases import PhaseRunner
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
+from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import protocol_trace as protocol
@@ -69,6 +71,7 @@ from splitbrain.harness.worlds import (
     World,
     WorldError,
 )
+from splitbrain.harness.worlds.skew import Speed
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,7 +182,8 @@ class _RunState:
         finally:
             recorder.close()
         self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
-        return Result(recorder.counts, tuple(self.problems), recorder.now() / 1e9)
+        problems = (*self.problems, *list_speed_problems(self.test.options.speed))
+        return Result(recorder.counts, problems, recorder.now() / 1e9)
 
     async def _run_on_cluster(self, recorder: Recorder) -> None:
         self._begin_phase("setup")
@@ -193,11 +197,12 @@ class _RunState:
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:
+                speed = await accelerate_cluster(cluster, self.test.options.speed)
                 await self._start_system(cluster)
                 self.phases = PhaseRunner(
                     self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding
                 )
-                await self.phases.run()
+                await self.phases.run(lambda: self._record_cluster_start_time(speed))
             except StoppedAtViolation:
                 pass  # the violation is among the problems already
             await self._pause_for_inspection(cluster)
@@ -281,6 +286,12 @@ class _RunState:
         if version:
             with suppress(StoreError):  # writing the history reports a full disk
                 store.record_system_version(self.directory, version)
+
+    def _record_cluster_start_time(self, speed: Speed) -> None:
+        """Add the cluster's wall clock to the run's record, if it differs from the machine's."""
+        if speed.factor != 1:
+            with suppress(StoreError):  # writing the history reports a full disk
+                store.record_cluster_start_time(self.directory, speed.to_cluster_ns(time.time_ns()))
 
     # --- Failures and interruptions ------------------------------------------------------------------
 

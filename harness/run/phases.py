@@ -22,6 +22,7 @@ from splitbrain.harness.test import Environment, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,
 )
+from splitbrain.harness.worlds.fast_loop import run_faster, stretch
 
 NEMESIS_TIMEOUT = 60.0
 """Seconds after which a fault counts as not injected."""
@@ -74,11 +75,19 @@ class PhaseRunner:
         )
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
 
-    async def run(self) -> None:
-        """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory."""
-        script, recorder = self.test.script, self.driver.recorder
+    async def run(self, on_start: Callable[[], None] = lambda: None) -> None:
+        """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory.
+
+        `on_start` is called at the history's time zero.
+        """
         await self.injector.prepare_link_verification()
-        recorder.reset_clock()
+        with run_faster(self.test.options.speed):
+            self.driver.recorder.reset_clock()
+            on_start()
+            await self._run_and_close_clients()
+
+    async def _run_and_close_clients(self) -> None:
+        script, recorder = self.test.script, self.driver.recorder
         self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:
             await self._run_all_phases()
@@ -202,7 +211,7 @@ class PhaseRunner:
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:
             return await self._compare_replicas()
-        value = await self.injector.inject(operation, NEMESIS_TIMEOUT)
+        value = await self.injector.inject(operation, stretch(NEMESIS_TIMEOUT))
         if self.reducing:
             self.left_out |= frozenset(value["nodes"])
         if self.test.script is None and isinstance(value, dict) and "moment" in value:
@@ -215,7 +224,7 @@ class PhaseRunner:
         """
         system, options = self.test.system, self.test.options
         assert isinstance(system, Replicated)
-        bound = system.recovery_bound(options)
+        bound = stretch(system.recovery_bound(options))
         if self.crowding is not None:
             self.crowding.start_measuring_load()
         waited = 0.0

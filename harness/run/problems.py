@@ -20,6 +20,7 @@ ProblemKind = Literal[
     "recovery",
     "interrupted",
     "crowded",
+    "speed",
 ]
 
 
@@ -42,6 +43,7 @@ class Problem:
         no-success   a function never succeeded, or a node's final operations did not
         recovery     the system did not serve again after the heal
         crowded      a time bound was missed on a saturated machine (`harness.run.crowding`)
+        speed        a higher speed excuses a missed time bound (`harness.run.speed`)
         interrupted  the user pressed Ctrl-C; the history so far is checked
     """
     message: str

@@ -15,6 +15,7 @@ from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Options, Replicated
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds.fast_loop import stretch
 
 DIFFERENCES_MAX = 20
 """The number of differing keys that are recorded. The rest are only counted."""
@@ -49,7 +50,7 @@ async def compare_replicas(
             node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent
         ) -> None:
             try:
-                async with asyncio.timeout(_READ_TIMEOUT_SECONDS):
+                async with asyncio.timeout(stretch(_READ_TIMEOUT_SECONDS)):
                     copies[node] = await system.copy(cluster, options, node)
             except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
                 silent[node] = str(error) or type(error).__name__

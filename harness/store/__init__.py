@@ -214,3 +214,13 @@ def record_system_version(directory: Path, version: str) -> None:
         return
     record.versions[record.system] = version
     write_test(directory, record)
+
+
+def record_cluster_start_time(directory: Path, time_ns: int) -> None:
+    """Add the cluster's time at the start of the history to test.json, if that exists. Raises StoreError."""
+    try:
+        record = read_test(directory)
+    except FileNotFoundError:
+        return
+    started = datetime.fromtimestamp(time_ns / 1e9).astimezone().isoformat()
+    write_test(directory, msgspec.structs.replace(record, cluster_started=started))

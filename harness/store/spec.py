@@ -10,11 +10,12 @@ To add an option, add its field to `BaseSpec` and its row to the table in `harne
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
 from splitbrain.harness.systems import Options, Reads
+from splitbrain.harness.worlds.skew import SPEED_MAX
 
 
 class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,6 +41,8 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The program and the settings that the upgrade nemesis switches nodes to."""
     moment: str = ""
     """The event that each fault waits for (`nemesis.moments`). If empty, faults follow their schedule."""
+    speed: Annotated[int, msgspec.Meta(ge=1, le=SPEED_MAX)] = 1
+    """How many seconds pass in the cluster per real second. All other times are the cluster's."""
 
     def shared(self) -> dict[str, Any]:
         """Return the fields that `BaseSpec` defines as a dict, as in `Scenario(**spec.shared(), ...)`."""
@@ -61,6 +64,7 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
             adopted=adopted,
             datacenters=self.datacenters,
             wan_latency=self.wan_latency,
+            speed=self.speed,
         )
 
 

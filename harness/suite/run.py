@@ -108,6 +108,7 @@ def record_outcome(
                 results.outcome,
                 [
                     totals,
+                    *_format_speed(directory),
                     *allowed,
                     *_format_warnings(results),
                     *_format_fault_lines(results),
@@ -128,9 +129,14 @@ def _find_report_path(directory: Path) -> Path:
 def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
+    from splitbrain.harness import store
+    from splitbrain.harness.execution import reset_speed
     from splitbrain.harness.report.formatting import remove_quoted_evidence
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
 
+    if record.speed != 1:  # the failure may be that of its repetition at normal speed
+        with suppress(store.StoreError, FileNotFoundError):
+            record = record if store.read_test(directory).speed != 1 else reset_speed(record)
     lines = [f"{record.name}: {results.outcome}: {remove_quoted_evidence(results.summary, results.verdicts)}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
@@ -163,6 +169,16 @@ def _read_promise_text(directory: Path) -> str | None:
     with suppress(store.StoreError, FileNotFoundError):
         return store.read_test(directory).promise
     return None
+
+
+def _format_speed(directory: Path) -> list[str]:
+    """Return a line that states the run's speed, unless that is the normal one."""
+    from splitbrain.harness import store
+
+    with suppress(store.StoreError, FileNotFoundError):
+        if (speed := store.read_test(directory).speed) != 1:
+            return [f"at {speed} times normal speed; all times are the cluster's"]
+    return []
 
 
 def _format_warnings(results: Results) -> list[str]:

@@ -66,6 +66,9 @@ class Options:
     """The number of datacenters. They have equal sizes, and `nodes` lists them one after another."""
     wan_latency: float = 0.0
     """The extra one-way latency between datacenters, in milliseconds."""
+    speed: int = 1
+    """How many times as fast the cluster's time passes (`--speed`). During the operations, so does the event
+    loop's."""
 
     def datacenter(self, node: str) -> str:
         """Return the name of the node's datacenter: "dc1", "dc2", and so on."""

@@ -304,3 +304,29 @@ def test_a_mistake_in_a_search_space_is_one_error(declare, space, message):
 def test_a_workload_that_is_not_promised_is_refused():
     with pytest.raises(PlanError, match="makes no promise for kafka"):
         build_trial_space([*SIMULATED, "--workload=set,kafka"])
+
+
+def list_drawn_speeds(space, experience=None):
+    drawn = (draw_trial(space, seed, experience=experience) for seed in range(20))
+    return {get_option_value(parse_options(trial.options), "speed") for trial in drawn}
+
+
+def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_trials(monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.workers.capacity.count_usable_cores", lambda: 4)
+    monkeypatch.setattr("splitbrain.harness.hunt.speed.explain_missing_speed", lambda world: None)
+    fixed = ["--world=netns", "--workload=register", "--nemesis=kill", "--rate=10", "--nodes=3"]
+    assert build_trial_space(fixed).highest_speed == 1
+    monkeypatch.setattr(Proconsul, "fault_seconds", lambda self, options: 30.0)
+    space = build_trial_space(fixed)
+    assert list_drawn_speeds(space) == {1, 8}
+    assert list_drawn_speeds(build_trial_space([*fixed, "--speed=1"])) == {1}
+
+    faster = replace(draw_trial(space, 0), options=["--speed=8"], outcome="valid")
+    passed = replace(faster, runs=[RunRecord(outcome="valid")])
+    repeated = replace(faster, runs=[RunRecord(), RunRecord(outcome="valid")])
+    assert list_drawn_speeds(space, TrialStatistics([repeated, passed, passed, passed] * 5)) == {1, 8}
+    assert list_drawn_speeds(space, TrialStatistics([repeated] * 2)) == {1, 4}
+
+    monkeypatch.setattr("splitbrain.harness.hunt.speed.explain_missing_speed", lambda world: "no ptrace")
+    space = build_trial_space(fixed)
+    assert (space.highest_speed, space.left_out["speed"]) == (1, "no ptrace")

@@ -1,0 +1,75 @@
+"""Chooses the speed of a hunt's trials (`--speed`).
+
+Faster time lets a system with long timeouts have more trials. It also multiplies the processor time that a
+second of a trial takes, and makes the machine seem slower. So only half of the trials have it.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+from random import Random
+
+from splitbrain.harness.run.speed import accelerate_cluster
+from splitbrain.harness.store import FAILED, KEPT
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.harness.workers import capacity
+from splitbrain.harness.worlds import SetupError, World
+
+LONG_FAULT_SECONDS = 10.0
+"""The least `System.fault_seconds` with which a hunt draws a speed."""
+_CHANCE = 0.5
+_FACTOR_MAX = 10
+_FACTOR_PER_CORE = 2
+_REAL_FAULT_SECONDS_MIN = 2.0
+"""The real time that a failover must still have, because restarts and TCP's retransmissions do not shrink."""
+_REAL_RATE_MAX = 500.0
+"""Operations per real second. Each costs the nodes' tracers several stops."""
+_TOLERATED_SHARE = 0.25
+
+
+def compute_highest_speed(fault_seconds: float) -> int:
+    """Return the highest speed that suits this machine, and a system with this `System.fault_seconds`."""
+    if fault_seconds < LONG_FAULT_SECONDS:
+        return 1
+    affordable = _FACTOR_PER_CORE * capacity.count_usable_cores()
+    return min(_FACTOR_MAX, affordable, int(fault_seconds / _REAL_FAULT_SECONDS_MIN))
+
+
+def explain_missing_speed(world: World) -> str | None:
+    """Return why the world's clusters cannot run faster, or None. To find out, this opens one."""
+
+    async def try_speed(directory: Path) -> None:
+        cluster = await world.open(("n1",), directory, 0)
+        try:
+            await accelerate_cluster(cluster, 2)
+        finally:
+            await cluster.close()
+
+    with tempfile.TemporaryDirectory() as directory:
+        try:
+            world.run(try_speed(Path(directory)))
+        except SetupError as error:
+            return str(error)
+    return None
+
+
+def count_slowdowns(entries: Iterable[EntryRecord]) -> int:
+    """Return how often the highest speed has to be halved, judging by a hunt's earlier trials.
+
+    A faster trial without a verdict is wasted. Beyond a tolerated share, every two halve the speed.
+    """
+    excess = 0.0
+    for entry in entries:
+        if entry.outcome is not None and any(word.startswith("--speed=") for word in entry.options):
+            is_wasted = not entry.runs or entry.runs[0].outcome not in KEPT | FAILED
+            excess = max(0.0, excess + is_wasted - _TOLERATED_SHARE)
+    return int(excess / (2 * (1 - _TOLERATED_SHARE)))
+
+
+def draw_speed(highest: int, slowdowns: int, rate: float, random: Random) -> int:
+    """Draw the speed of a trial with `rate` operations per second."""
+    if random.random() >= _CHANCE:
+        return 1
+    return max(1, min(highest >> slowdowns, int(_REAL_RATE_MAX / rate)))
