@@ -374,7 +374,11 @@ class _QueueHistory:
                 f"elements, and only {self.crashed} "
                 "dequeues of unknown outcome can have taken one each"
             )
-        return self._build_evidence("lost", text, [*puts, *takes, empty], elements)
+        evidence = self._build_evidence("lost", text, [*puts, *takes, empty], elements)
+        rows = self.put_row[np.isin(self.put, elements)]
+        acknowledged = rows[self.history.operations.outcome[rows] == OK]
+        evidence.details["affected"] = np.unique(self.history.operations.complete[acknowledged]).tolist()
+        return evidence
 
     def _build_duplicate_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])

@@ -339,7 +339,7 @@ class _SetHistory:
         if known is not None:
             proof = "acknowledged" if one.acknowledged is not None else "seen"
             proof += f" at {self._format_time(known)}{self._format_client(known)}"
-        return self._build_evidence(
+        evidence = self._build_evidence(
             kind,
             f"{word}: {describe.format_value_shortened(one.value)}{self.where} was {proof}, "
             f"and is missing from the read that began at "
@@ -348,6 +348,12 @@ class _SetHistory:
             [one.row, known, invoke, completion],
             [element.value for element in elements],
         )
+        if kind == "lost":
+            evidence.details |= _locate_losses(elements)
+        else:
+            reads = {read.index for element in elements for _, read in element.missing}
+            evidence.details["affected"] = sorted(reads)
+        return evidence
 
     def _build_evidence(
         self, kind: str, summary: str, shown: list[Op | None], elements: list[Any]
@@ -365,6 +371,20 @@ class _SetHistory:
 
     def _format_client(self, op: Op) -> str:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"
+
+
+def _locate_losses(elements: Sequence[_ElementTimeline]) -> dict[str, Any]:
+    """Return the details that list the acknowledgements of lost elements, and say when the first was lost."""
+    acknowledged = {one.acknowledged.index: one for one in elements if one.acknowledged is not None}
+    if not acknowledged:
+        return {}
+    first = acknowledged[min(acknowledged)]
+    later = [read.index for invoke, read in first.missing if invoke.index > first.last_seen]
+    details: dict[str, Any] = {
+        "affected": sorted(acknowledged),
+        "missed": min(later, default=first.missing[-1][1].index),
+    }
+    return details | ({"seen": first.last_seen} if later and first.last_seen >= 0 else {})
 
 
 def _format_more_elements_suffix(count: int) -> str:

@@ -287,6 +287,18 @@ def _describe_node_and_time(event: Op) -> str:
     return f"on {event.node} at {event.time / 1e9:.3f} s"
 
 
+def _locate_anomalies(anomalies: Sequence[_Anomaly]) -> dict[str, Any]:
+    """Return the details that list the acknowledgements of lost messages, or else the wrong responses."""
+    if anomalies[0].kind == "lost":
+        first = min(anomalies, key=lambda one: one.events[0].index)
+        return {
+            "affected": sorted({one.events[0].index for one in anomalies}),
+            "missed": first.events[-1].index,
+        }
+    # The third event, if there is one, ends the read that lacks the message.
+    return {"affected": sorted({one.events[:3][-1].index for one in anomalies})}
+
+
 def _anomalies_to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
     first = anomalies[0]
     more = f" ({len(anomalies) - 1:,} more messages likewise)" if len(anomalies) > 1 else ""
@@ -294,5 +306,9 @@ def _anomalies_to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
         kind=describe.slugify(first.kind),
         summary=f"{first.kind.capitalize()}: {first.text}{more}.",
         operations=sorted({event.index for event in first.events}),
-        details={"kind": first.kind, "messages": [one.message for one in anomalies[:_EXAMPLES_MAX]]},
+        details={
+            "kind": first.kind,
+            "messages": [one.message for one in anomalies[:_EXAMPLES_MAX]],
+            **_locate_anomalies(anomalies),
+        },
     )

@@ -57,6 +57,9 @@ class UniqueIds:
             holders.setdefault((key, make_hashable(given)), []).append(row)
         twice = [given for given in holders.values() if len(given) > 1]
         evidence = [_build_evidence(history, "duplicate", given) for given in twice[:EVIDENCE_MAX]]
+        if evidence:
+            completions = (sorted(operations.complete[given].tolist()) for given in twice)
+            evidence[0].details["affected"] = sorted(event for events in completions for event in events[1:])
         back: list[tuple[int, int]] = []
         if self.increasing:
             for key in np.unique(operations.key[rows]):

@@ -53,16 +53,18 @@ class Anomaly(NamedTuple):
 
 def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
     """Convert the anomalies to evidence, keeping only the first anomaly of each kind. The order is
-    preserved."""
+    preserved. `details["affected"]` has the last event of every anomaly of that kind."""
     first: dict[str, Anomaly] = {}
+    affected: dict[str, set[int]] = {}
     for anomaly in anomalies:
         first.setdefault(anomaly.kind, anomaly)
+        affected.setdefault(anomaly.kind, set()).add(anomaly.last_index)
     return [
         Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}: {text}.",
             operations=sorted({event.index for call in calls for event in call if event is not None}),
-            details={"kind": kind},
+            details={"kind": kind, "affected": sorted(affected[kind])},
         )
         for kind, text, calls in first.values()
     ]

@@ -11,10 +11,12 @@ Rules
 4. The page never fails. Where data is missing, damaged or too long, the page says so instead.
 
 Modules: `run_files` loads the run, and `embedded_run` packs it into the page. `formatting` formats text.
+`anomalies` ranks the failures, `findings` and `divergence` locate them, and `explanation` relates them to
+`fault_spans` and `roles`.
 `evidence`, `linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events`
-prepare the protocol view, `series` and `charts` the Bokeh charts, and `logs` the log viewer. The templates
-and scripts are page.html, pictures.html, page.css, page.js and protocol.js. `pages`, base.css and base.js are
-shared with the store's index.
+prepare the protocol view, `series` and `charts` the Bokeh charts, and `run_logs`, `logs` and `log_times` the
+log viewer. The templates and scripts are page.html, pictures.html, page.css, page.js, logs.js and
+protocol.js. `pages`, base.css and base.js are shared with the store's index.
 
 `python -m splitbrain.harness.report.screenshot` takes a screenshot of a report.
 """
@@ -56,7 +58,9 @@ def render_page(run: Run) -> str:
     data, shown = _build_report_content(run)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = formatting.build_headline(run.results)
-    scripts = {name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "protocol")}
+    scripts = {
+        name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
+    }
     return pages.render(
         _HERE / "page.html",
         {**scripts, "bokeh": bokeh},
@@ -84,10 +88,13 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     from splitbrain.harness.report import (
         cycle,
         evidence,
+        explanation,
+        fault_spans,
         linearization,
         log_events,
         logs,
         protocol,
+        run_logs,
         series,
         shades,
     )
@@ -122,7 +129,19 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
             }
         )
     shown["pictures"] = pictures
-    found = [logs.read(path, node, len(run.logs), run.start_time, seconds) for node, path in run.logs]
+    findings = explanation.list_findings(run)
+    found = run_logs.read_logs(run, findings[0].at if findings else None)
+    shown["explanations"] = explanation.build_explanations(run, findings, found)
+    spans = fault_spans.list_fault_spans(history, run.nodes) if history is not None else []
+    data["moments"] = [
+        *({"at": one.begin, "kind": "fault", "text": f"Begins: {one.text}"} for one in spans),
+        *(
+            {"at": one.end, "kind": "fault", "text": f"Ends: {one.text}"}
+            for one in spans
+            if one.end <= seconds
+        ),
+        *({"at": one.finding.at, "kind": "wrong", "text": one.sentences[0]} for one in shown["explanations"]),
+    ]
     shown["logs"] = found
     if steps := run.steps or log_events.extract_protocol_events(found, history):
         data["protocol"] = protocol.build_protocol_diagram_data(
@@ -130,8 +149,8 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
         )
     shown["levels"] = logs.LEVELS
     data["logs"] = [
-        {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "head": log.head,
-         "omitted": formatting.format_size(log.omitted) if log.omitted else "", "path": log.path}
+        {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "path": log.path,
+         "uncertain": log.uncertain, "gaps": {line: formatting.format_size(size) for line, size in log.gaps}}
         for log in found
     ]  # fmt: skip
     return data, shown

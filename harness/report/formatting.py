@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from splitbrain.harness.history import OK, OPEN, Op
+from splitbrain.harness.report.anomalies import name_anomalies, name_broken_invariant, rank_anomalies
 from splitbrain.harness.store import Outcome, Results
 from splitbrain.harness.verdict import Verdict
 
@@ -29,28 +30,6 @@ _HEADLINES: Mapping[Outcome, tuple[str, Tone]] = {
 _ALLOWED = {"linearizable": "Stale reads, as allowed"}
 """The headline for a checker's `allowed` verdict. It overrides the one made from the promised model's
 name."""
-_BROKEN_PROMISES = {
-    "linearizable": "Not linearizable",
-    "linearizable Stale read": "Stale reads",
-    "linearizable Lost write": "Acknowledged writes were lost",
-    "linearizable Lost update": "Acknowledged writes were lost",
-    "set-full": "Elements of the set are wrong",
-    "set-full lost": "Acknowledged writes were lost",
-    "set-full stale": "Stale reads",
-    "gossip": "Membership is wrong",
-    "replicas": "Replicas have diverged",
-    "delivery": "Elements of the queue are wrong",
-    "delivery lost": "Acknowledged elements were lost",
-    "delivery duplicated": "Elements were delivered twice",
-    "unique-ids": "Identifiers were handed out twice",
-    "offsets": "Messages of the log are wrong",
-    "total-availability": "Nodes did not serve",
-    "counter": "The counter is wrong",
-    "bank": "Money appeared or vanished",
-    "locks": "Locks are not exclusive",
-    "transactions": "Transactions are not isolated as promised",
-}
-"""The headlines of invalid verdicts. A key is a checker's name, optionally with its first evidence's kind."""
 
 DETAILS_MAX = 40
 _OUTCOMES = ("", "ok", "fail", "info", "open")
@@ -64,12 +43,12 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         return "Unfinished", "doubt", _NOT_JUDGED
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
-        broken = [one for one in results.verdicts if one.valid == "invalid" and one.outcome == "safety"]
-        words = next(filter(None, map(_get_violation_headline, broken)), words)
+        named = [one.headline for one in rank_anomalies(results)]
+        words = next(filter(None, [*named, *map(name_broken_invariant, results.problems)]), words)
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
         words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)
-    why = remove_quoted_evidence(results.summary, results.verdicts)
+    why = remove_quoted_evidence(_choose_summary(results), results.verdicts)
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
@@ -77,15 +56,16 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     return words, tone, why[:1].upper() + why[1:]
 
 
-def _get_violation_headline(verdict: Verdict) -> str | None:
-    """Return the specific headline for a violated promise, or None if the checker has none."""
-    kind = str(verdict.evidence[0].details.get("kind")) if verdict.evidence else ""
-    return _BROKEN_PROMISES.get(f"{verdict.checker} {kind}", _BROKEN_PROMISES.get(verdict.checker))
+def _choose_summary(results: Results) -> str:
+    """Return the run's summary, unless it is that of another verdict than the headline's."""
+    ranked = [one.verdict for one in rank_anomalies(results) if one.headline and results.outcome == "invalid"]
+    summaries = [f"{one.checker}: {one.summary}" for one in ranked]
+    return summaries[0] if results.summary in summaries else results.summary
 
 
 def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
     if verdict.hoped:
-        violation = _get_violation_headline(verdict) or "Something went wrong"
+        violation = name_anomalies(verdict)[0].headline or "Something went wrong"
         return f"{violation}: the system does not promise otherwise"
     kept = " and ".join(map(format_model_name, verdict.models.promised if verdict.models is not None else ()))
     general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]
@@ -244,6 +224,11 @@ def format_duration(seconds: float) -> str:
     return f"{seconds * 1e9:.0f} ns"
 
 
+def format_seconds(at: float) -> str:
+    """Format a time since the run began, as the checkers do."""
+    return f"{at:.3f} s"
+
+
 def format_timestamp(iso: str) -> str:
     """Format an ISO timestamp to the second, with its UTC offset. Return any other text unchanged."""
     try:
@@ -272,8 +257,8 @@ def summarize_fault(fault: Mapping[str, Any]) -> str:
     nodes were the leader.
     """
     sides = ", ".join(
-        f"{side['side']} ({_format_nodes(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
-        + (f" ({_format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
+        f"{side['side']} ({format_nodes(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
+        + (f" ({format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
         for side in fault["sides"]
     )
     led = format_leaders(fault["leaders"])
@@ -387,7 +372,7 @@ def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -
         members: defaultdict[str, list[str]] = defaultdict(list)
         for node in all_nodes:
             members[groups[node]].append(node)
-        return " | ".join(map(_format_nodes, members.values()))
+        return " | ".join(map(format_nodes, members.values()))
     receivers: defaultdict[tuple[str, ...], list[str]] = defaultdict(list)
     for sender in all_nodes:
         unreached = tuple(node for node in all_nodes if (sender, node) in cut)
@@ -395,10 +380,9 @@ def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -
             receivers[unreached].append(sender)
     if len(receivers) <= 2:
         return ", ".join(
-            f"{_format_nodes(senders)} ↛ {_format_nodes(unreached)}"
-            for unreached, senders in receivers.items()
+            f"{format_nodes(senders)} ↛ {format_nodes(unreached)}" for unreached, senders in receivers.items()
         )
-    reaches = (f"{one}–{_format_nodes(_list_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
+    reaches = (f"{one}–{format_nodes(_list_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
     text = "still linked: " + ", ".join(reaches)
     return text if len(text) <= 90 else f"{len(cut)} of {len(all_nodes) * (len(all_nodes) - 1)} links cut"
 
@@ -424,5 +408,6 @@ def _find_connected_components(all_nodes: list[str], cut: set[tuple[str, str]]) 
     return found
 
 
-def _format_nodes(nodes: Sequence[str]) -> str:
+def format_nodes(nodes: Sequence[str]) -> str:
+    """Join the names of nodes, and abbreviate a long list."""
     return " ".join(nodes) if len(nodes) <= 6 else f"{' '.join(nodes[:2])} … {nodes[-1]} ({len(nodes)} nodes)"

@@ -39,6 +39,12 @@ def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Seq
     return sorted(found_steps, key=lambda step: step.at)
 
 
+def parse_role_change(line: str) -> tuple[str, int] | None:
+    """Return the role and the term that a log line announces, or None."""
+    found = _match_log_line("role", line)
+    return found and (found[1], int(found[2]))
+
+
 def _extract_node_kill_events(history: History) -> Iterator[ProtocolEvent]:
     dead: frozenset[str] = frozenset()
     for condition in list_cluster_conditions(history):

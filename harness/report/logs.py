@@ -1,26 +1,38 @@
-"""Reads the nodes' logs for the report. Of a long log, only the head and the tail are read.
+"""Reads a node's log for the report. Of a long log, only the head, the tail and the time of the failure are
+read.
 
 A run may log hundreds of megabytes, so the page says how much it omits. Each line gets a level if one is
-recognized, and a time within the run if it begins with a timestamp.
+recognized, and a time within the run if it has a timestamp.
 """
 
 from __future__ import annotations
 
+import math
 import re
-from dataclasses import dataclass
-from datetime import UTC, datetime, tzinfo
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
+from typing import BinaryIO
+
+from splitbrain.harness.report.log_times import ClockPeriod, LineTime, LogClock
 
 BUDGET_BYTES = 4 << 20
 """The size limit for all nodes' logs together."""
 NODE_BYTES_MAX = 256 << 10
 LINE_CHARACTERS_MAX = 2_000
 _HEAD_PART = 4
-"""The head gets 1/_HEAD_PART of a truncated log's budget, and the tail gets the rest."""
+"""The head gets 1/_HEAD_PART of a truncated log's budget, and the tail gets the rest. If the run failed, the
+tail gets as much as the head, and the time of the failure gets the rest."""
+_PROBE_BYTES = 8 << 10
 
 LEVELS = ("trace", "debug", "info", "warn", "error")
 _LEVEL = re.compile(
     r"""\[(TRACE|DEBUG|INFO|WARN|WARNING|ERR|ERROR)\]     # Consul
+    | \[(TRC|DBG|INF|WRN|FTL)\]                           # NATS
+    | \[(debug|info|notice|warning|error)\]               # RabbitMQ
+    | ^\d+:[MSCX][ ].{24}[ ]([-.*\#])[ ]                  # Redis
+    | "s":"([IWEF])"                                      # MongoDB
     | [ ]([DINWEC])[ ]\|                                  # etcd 3.4 (capnslog)
     | "level":"(debug|info|warn|error|dpanic|panic|fatal)" # zap
     | \b(DEBUG|INFO|WARN|WARNING|ERROR|CRITICAL|FATAL)\b   # everybody else
@@ -30,18 +42,14 @@ _LEVEL = re.compile(
 _LEVEL_ALIASES = {
     "d": "debug", "i": "info", "n": "info", "w": "warn", "e": "error", "c": "error", "warning": "warn",
     "err": "error", "critical": "error", "fatal": "error", "panic": "error", "dpanic": "error",
-    "traceback": "error",
+    "traceback": "error", "trc": "trace", "dbg": "debug", "inf": "info", "wrn": "warn", "ftl": "error",
+    "notice": "info", "f": "error", ".": "debug", "-": "debug", "*": "info", "#": "warn",
 }  # fmt: skip
-_TIME = re.compile(
-    r'\A(?:\{"level":"\w+","ts":")?(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d{1,9}))?(Z|[+-]\d\d:?\d\d)?'
-)
-_NEAR_SECONDS = 600.0
-"""A timestamp further than this outside the run is from another run, or in another time zone."""
 
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """One node's log, or its head and tail if it is long."""
+    """One node's log, or parts of it if it is long."""
 
     node: str
     path: str
@@ -54,47 +62,95 @@ class Log:
     times: list[float | None]
     """Each line's time in seconds since the run began, or None if it is unknown."""
     omitted: int
-    """Bytes left out between `lines[:head]` and `lines[head:]`."""
+    """The number of bytes that are left out."""
     head: int
+    """The number of lines before the first gap."""
     error: str = ""
     """Why the file could not be read."""
+    gaps: list[tuple[int, int]] = field(default_factory=list)
+    """For each gap, the index of the line after it, and its size in bytes."""
+    uncertain: list[int] = field(default_factory=list)
+    """The indices of the lines whose time is ambiguous, or has whole seconds only."""
 
 
-def read(path: Path, node: str, logs: int, began: datetime | None, seconds: float) -> Log:
-    """Read one node's log for the report. If it is too long, keep only its head and tail.
+def read(
+    path: Path,
+    node: str,
+    logs: int,
+    began: datetime | None,
+    seconds: float,
+    skewed: Sequence[ClockPeriod] = (),
+    focus: float | None = None,
+) -> Log:
+    """Read one node's log for the report. If it is too long, keep its head, its tail, and the lines around
+    the time `focus`.
 
     `logs` is the number of logs in the report, which share `BUDGET_BYTES` equally. `began` is the run's
-    start, with a time zone, and `seconds` is the run's length.
+    start, with a time zone, and `seconds` is the run's length. `skewed` has the faults of the node's clock.
     """
     relative = f"nodes/{node}/log"
-    keep = min(NODE_BYTES_MAX, BUDGET_BYTES // max(logs, 1))
+    clock = LogClock(began, seconds, skewed)
+    lines: list[str] = []
+    gaps = []
     try:
-        head, tail, size = _read_head_and_tail(path, keep)
+        with path.open("rb") as file:
+            size, position = file.seek(0, 2), 0
+            keep = min(NODE_BYTES_MAX, BUDGET_BYTES // max(logs, 1))
+            for begin, end in _choose_byte_ranges(file, size, keep, clock, focus):
+                start, data = _read_whole_lines(file, begin, end, size)
+                if start > position:
+                    gaps.append((len(lines), start - position))
+                lines += _decode_lines(data)
+                position = start + len(data)
     except OSError as error:
         return Log(node, relative, 0, [], [], [], 0, 0, str(error))
-    omitted = size - len(head) - len(tail)
-    if omitted:
-        # Cut at line ends, so that a partial line is not mistaken for a whole one.
-        head = head[: head.rfind(b"\n") + 1] or head
-        tail = tail[tail.find(b"\n") + 1 :] or tail
-        omitted = size - len(head) - len(tail)
-    before, after = _decode_lines(head), _decode_lines(tail)
-    lines = before + after
+    times = _place_lines(lines, clock)
     return Log(
         node, relative, size, lines, [_parse_level(line) for line in lines],
-        _parse_times(lines, began, seconds), omitted, len(before),
+        times=[one and one.seconds for one in times],
+        omitted=sum(gap for _, gap in gaps),
+        head=gaps[0][0] if gaps else len(lines),
+        gaps=gaps,
+        uncertain=[index for index, one in enumerate(times) if one and one.is_uncertain],
     )  # fmt: skip
 
 
-def _read_head_and_tail(path: Path, keep: int) -> tuple[bytes, bytes, int]:
-    with path.open("rb") as file:
-        size = file.seek(0, 2)
-        file.seek(0)
-        if size <= keep:
-            return file.read(), b"", size
-        head = file.read(keep // _HEAD_PART)
-        file.seek(size - (keep - len(head)))
-        return head, file.read(keep - len(head)), size
+def _choose_byte_ranges(
+    file: BinaryIO, size: int, keep: int, clock: LogClock, focus: float | None
+) -> list[tuple[int, int]]:
+    """Return the parts of the file to read, in order. Together they have at most `keep` bytes."""
+    if size <= keep:
+        return [(0, size)]
+    edge = keep // _HEAD_PART
+    middle = keep - 2 * edge
+    # What led to the failure is more useful than what followed it.
+    begin = size if focus is None else _find_offset(file, size, clock, focus) - middle * 2 // 3
+    if begin <= edge:
+        return [(0, keep - edge), (size - edge, size)]
+    if begin + middle >= size - edge:
+        return [(0, edge), (size - keep + edge, size)]
+    return [(0, edge), (begin, begin + middle), (size - edge, size)]
+
+
+def _find_offset(file: BinaryIO, size: int, clock: LogClock, at: float) -> int:
+    """Return the approximate offset of the lines from the time `at`, by binary search."""
+    low, high = 0, size
+    while high - low > _PROBE_BYTES // 8:
+        middle = (low + high) // 2
+        _, data = _read_whole_lines(file, middle, middle + _PROBE_BYTES, size)
+        time = next(filter(None, map(clock.place, _decode_lines(data))), None)
+        low, high = (low, middle) if time is not None and time.seconds >= at else (middle, high)
+    return low
+
+
+def _read_whole_lines(file: BinaryIO, begin: int, end: int, size: int) -> tuple[int, bytes]:
+    """Return the offset and the bytes of a range, without the partial lines at its ends, which could be
+    mistaken for whole ones."""
+    file.seek(begin)
+    data = file.read(end - begin)
+    rest = (data[data.find(b"\n") + 1 :] or data) if begin else data
+    start = begin + len(data) - len(rest)
+    return start, (rest[: rest.rfind(b"\n") + 1] or rest) if end < size else rest
 
 
 def _decode_lines(data: bytes) -> list[str]:
@@ -115,27 +171,9 @@ def _parse_level(line: str) -> int:
     return LEVELS.index(_LEVEL_ALIASES.get(word, word))
 
 
-def _parse_times(lines: list[str], began: datetime | None, seconds: float) -> list[float | None]:
-    """Return each line's time in seconds since the run began.
-
-    A timestamp without a zone is read in the zone of `began` or in UTC, whichever places it within the run.
-    """
-    if began is None:
-        return [None] * len(lines)
-    return [_parse_time(line, began, [began.tzinfo or UTC, UTC], seconds) for line in lines]
-
-
-def _parse_time(line: str, zero: datetime, zones: list[tzinfo], seconds: float) -> float | None:
-    match = _TIME.match(line)
-    if match is None:
-        return None
-    day, clock, fraction, zone = match.groups()
-    try:
-        moment = datetime.fromisoformat(f"{day}T{clock}{zone or ''}")
-    except ValueError:
-        return None
-    for candidate in [moment] if zone else [moment.replace(tzinfo=one) for one in zones]:
-        at = (candidate - zero).total_seconds() + float(f"0.{fraction or 0}")
-        if -_NEAR_SECONDS <= at <= seconds + _NEAR_SECONDS:
-            return round(at, 6)
-    return None
+def _place_lines(lines: Sequence[str], clock: LogClock) -> list[LineTime | None]:
+    times, previous = [], -math.inf
+    for line in lines:
+        times.append(time := clock.place(line, previous))
+        previous = previous if time is None else time.seconds
+    return times

@@ -1,5 +1,5 @@
 "use strict";
-// Draws the charts and the logs of a report. Everything it shows was put into the page; it requests nothing.
+// Draws the charts of a report. Everything it shows was put into the page; it requests nothing.
 //
 // The charts share one range of time (`span`). Each time it changes, the operations within it are reduced to
 // what the pixels can show: all operations are looked at, so this is exact, and 100,000 of them take
@@ -324,56 +324,6 @@
     });
   }
 
-  // --- logs ---------------------------------------------------------------------------------------------
-
-  const LEVELS = all("#level option").slice(1).map((option) => option.textContent.split(" ")[0]);
-
-  function drawLog(details) {
-    const log = data.logs[Number(details.dataset.log)], lines = details.querySelector(".lines");
-    const wanted = $("#text").value.toLowerCase(), least = Number($("#level").value);
-    let matches = 0;
-    if (!lines) return matches;
-    const fragment = document.createDocumentFragment();
-    log.lines.forEach((text, i) => {
-      if (i === log.head && log.omitted) {
-        const cut = document.createElement("div");
-        cut.className = "cut";
-        cut.textContent = `${log.omitted} are left out here; the whole log is in ${log.path}`;
-        fragment.append(cut);
-      }
-      if (log.levels[i] < least || wanted && !text.toLowerCase().includes(wanted)) return;
-      matches++;
-      const line = document.createElement("div"), at = log.times[i];
-      line.className = LEVELS[log.levels[i]] ?? "";
-      const mark = document.createElement(at === null || !span ? "i" : "button");
-      if (at !== null) {
-        mark.textContent = `${at.toFixed(3)} s`;
-        mark.title = "Show this moment in the timeline";
-        mark.type = "button";
-        mark.dataset.at = at;
-      }
-      const words = document.createElement("span");
-      words.textContent = text;
-      line.append(mark, words);
-      fragment.append(line);
-    });
-    lines.replaceChildren(fragment);
-    return matches;
-  }
-
-  function filterLogs() {
-    const filtered = $("#text").value !== "" || $("#level").value !== "-1";
-    let matches = 0;
-    for (const details of all("details.log")) {
-      const log = data.logs[Number(details.dataset.log)], wanted = $("#text").value.toLowerCase();
-      const least = Number($("#level").value);
-      matches += log.lines.filter((text, i) =>
-        log.levels[i] >= least && (!wanted || text.toLowerCase().includes(wanted))).length;
-      if (details.open) drawLog(details);
-    }
-    $("#matches").textContent = filtered ? `${matches.toLocaleString("en")} lines match` : "";
-  }
-
   // --- the page -----------------------------------------------------------------------------------------
 
   async function start() {
@@ -398,13 +348,8 @@
 
   const drawn = start().then(() => {
     performance.mark("drawn");
+    window.drawLogs(data.logs, data.moments, Boolean(span));
     page.dataset.state = "drawn";
-    all("details.log").forEach((details) => {
-      details.addEventListener("toggle", () => details.open && drawLog(details));
-      if (details.open) drawLog(details);
-    });
-    $("#filter")?.addEventListener("input", filterLogs);
-    $("#filter")?.addEventListener("submit", (event) => event.preventDefault());
     $("#logs").addEventListener("click", (event) => {
       const at = event.target.dataset?.at;
       if (at !== undefined) jump(Number(at) - 0.5, Number(at) + 0.5);

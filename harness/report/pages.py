@@ -72,6 +72,7 @@ def _get_template_environment(directory: Path) -> Environment:
     )
     environment.filters |= {
         "duration": formatting.format_duration,
+        "seconds": formatting.format_seconds,
         "size": formatting.format_size,
         "moment": formatting.format_timestamp,
         # Faults have a table of their own.

@@ -1,12 +1,13 @@
 """Lays out the shaded bands that show faults behind a diagram of operations.
 
-The diagram's axis keeps the order of events, but is not to scale. So each edge of a band is placed halfway
-between the events before and after it.
+The diagram's axis keeps the order of events, but is not to scale. So the edges of bands that fall between the
+same two events are spread evenly over that gap, in their order.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -60,11 +61,17 @@ def lay_out_fault_bands(
     ordered = sorted(events)
     times = [time for time, _ in ordered]
 
+    faults = list(faults)
+    edges: defaultdict[int, list[int]] = defaultdict(list)
+    for at in sorted({at for one in faults for at in (one.begin_ns, one.end_ns)}):
+        edges[bisect_left(times, at)].append(at)
+
     def time_to_x(at: int) -> float:
         after = bisect_left(times, at)
         if after in (0, len(times)):
             return width if after else 0.0
-        return (ordered[after - 1][1] + ordered[after][1]) / 2
+        left, right = ordered[after - 1][1], ordered[after][1]
+        return left + (right - left) * (bisect_left(edges[after], at) + 1) / (len(edges[after]) + 1)
 
     found = [
         FaultBand(

@@ -354,6 +354,30 @@ def test_logs_are_filtered_and_lead_to_their_moment(chromium: Any, small: Path) 
     assert start < at < end < start + 2
 
 
+def test_all_logs_share_a_timeline_that_opens_at_the_first_wrong_event(chromium: Any, small: Path) -> None:
+    screenshot.open_page(chromium, small)
+    rows = (
+        "return [...document.querySelectorAll('#merged .rows div')].map((one) => one.innerText.split('\\n'))"
+    )
+    shown = chromium.execute_script(rows)
+    times = [float(row[0].split()[0]) for row in shown]
+    assert times == sorted(times)
+    assert {"n1", "n5", "Begins: partition of n1 n2 from n3 n4 n5"} <= {row[1] for row in shown}
+    assert chromium.execute_script(
+        "const box = document.querySelector('#merged .rows'), top = box.querySelector('.wrong').offsetTop;"
+        "return box.scrollTop > 0 && box.scrollTop < top && top < box.scrollTop + box.clientHeight"
+    )
+    chromium.find_element("css selector", "#merged .more:last-child").click()
+    assert len(chromium.execute_script(rows)) > len(shown)
+    chromium.find_element("css selector", "#merged input").click()
+    chromium.find_element("css selector", "#text").send_keys("election")
+    shown = chromium.execute_script(rows)
+    lines = [row for row in shown if len(row) == 3]
+    assert {row[1] for row in lines} == {"n2", "n3", "n4", "n5"}
+    assert all("election" in row[2] for row in lines)
+    assert any(row[1].startswith("First wrong event") for row in shown)
+
+
 def test_hostile_text_stays_text(chromium: Any, synthetic: Callable[..., Any], tmp_path: Path) -> None:
     attack = "</script><script>window.broken = 1</script><img src=x onerror='window.broken = 1'>"
     run = synthetic(300)
@@ -361,11 +385,12 @@ def test_hostile_text_stays_text(chromium: Any, synthetic: Callable[..., Any], t
     for event in run.events:
         if event["f"] == "write":
             event["value"] = attack
-    run.logs["n1"] = f"2026-11-24T10:00:05+01:00 [ERROR] {attack}\n"
+    run.logs["n1"] = f"2026-11-24T10:00:15+01:00 [ERROR] {attack}\n"
     screenshot.open_page(chromium, splitbrain.harness.report.write(run.write(tmp_path)))
     chromium.execute_script("document.querySelectorAll('details').forEach((one) => { one.open = true; })")
     settled(chromium)
     assert attack in chromium.find_element("css selector", ".lines").text
+    assert attack in chromium.find_element("css selector", "#merged .rows").text
     assert chromium.execute_script("return window.broken") is None
     assert chromium.find_elements("css selector", "img") == []
     assert screenshot.read_console(chromium) == []

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from collections.abc import Iterable
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.report import logs
+from splitbrain.harness.report.log_times import ClockPeriod
 
 BEGAN = datetime.fromisoformat("2026-11-24T10:00:00+01:00")
 
@@ -101,3 +103,52 @@ def test_a_line_is_placed_at_its_second_of_the_run(tmp_path: Path, stamp: str) -
 def test_a_line_from_another_day_has_no_place_in_the_run(tmp_path: Path) -> None:
     (tmp_path / "log").write_text("2025-11-24T10:00:01Z said\n2026-99-99T10:00:01Z said")
     assert read(tmp_path / "log").times == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("line", "level"),
+    [
+        ("[17] 2026/11/24 09:00:01.500000 [WRN] JetStream cluster has no quorum", "warn"),
+        ("17:M 24 Nov 2026 09:00:01.500 # Connection with replica lost.", "warn"),
+        ('{"t":{"$date":"2026-11-24T09:00:01.500+00:00"},"s":"E",  "c":"REPL"}', "error"),
+        ('{"@level":"info","@message":"entering leader state","@timestamp":"2026-11-24T09:00:01.5Z"}', None),
+        ("2026-11-24 09:00:01.500000+00:00 [warning] <0.1.0> partial partition", "warn"),
+    ],
+)
+def test_the_formats_of_other_systems_are_understood(tmp_path: Path, line: str, level: str | None) -> None:
+    (tmp_path / "log").write_text(line)
+    log = read(tmp_path / "log")
+    assert log.times == [1.5]
+    assert level is None or logs.LEVELS[log.levels[0]] == level
+
+
+def write_log(path: Path, stamps: Iterable[float]) -> Path:
+    path.write_text(
+        "".join(f"{(BEGAN + timedelta(seconds=at)).isoformat('T', 'milliseconds')} x\n" for at in stamps)
+    )
+    return path
+
+
+@pytest.mark.parametrize(
+    ("skew", "stamps"),
+    [
+        (ClockPeriod(10, 20, offset=3600), [9, 3611, 3619, 21]),
+        (ClockPeriod(10, 20, offset=-3), [9, 8, 16, 21]),
+        (ClockPeriod(10, 20, drift=-0.5), [9, 10.5, 14.5, 21]),
+    ],
+)
+def test_the_skew_of_a_clock_fault_is_undone(tmp_path: Path, skew: ClockPeriod, stamps: list[float]) -> None:
+    assert logs.read(write_log(tmp_path / "log", stamps), "n1", 1, BEGAN, 60, [skew]).times == [9, 11, 19, 21]
+
+
+def test_a_timestamp_that_a_skewed_clock_showed_twice_is_uncertain(tmp_path: Path) -> None:
+    path = write_log(tmp_path / "log", [5, 22, 30])
+    assert logs.read(path, "n1", 1, BEGAN, 60, [ClockPeriod(10, 20, offset=3)]).uncertain == [1]
+
+
+@pytest.mark.parametrize("focus", [0.0, 3.0, 31.0, 59.9])
+def test_a_long_log_keeps_the_time_of_the_failure(tmp_path: Path, focus: float) -> None:
+    path = write_log(tmp_path / "log", (number / 200 for number in range(12_000)))
+    log = logs.read(path, "n1", 100, BEGAN, 60, focus=focus)
+    assert {0.0, focus, 59.995} <= set(log.times)
+    assert sum(len(line) + 1 for line in log.lines) == log.size - log.omitted <= logs.BUDGET_BYTES // 100

@@ -1,0 +1,113 @@
+"""Names the anomalies of a run, and ranks them by how serious they are."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from splitbrain.harness.store import ProblemRecord, Results
+from splitbrain.harness.verdict import Evidence, Verdict
+
+_LOST = "Acknowledged writes were lost"
+_DIVERGED = "Replicas have diverged"
+_UNLISTED = "*"
+_INVARIANT_NAME_MAX = 40
+
+_HEADLINES: Mapping[str, str] = {
+    "stream/vanished": "The stream has vanished",
+    "set-full/lost": _LOST,
+    "set/lost": _LOST,
+    "stream/lost": _LOST,
+    "offsets/lost-message": _LOST,
+    "linearizable/lost-write": _LOST,
+    "delivery/lost": "Acknowledged elements were lost",
+    "replicas": _DIVERGED,
+    "stream/divergent": _DIVERGED,
+    "stream/misplaced": "An acknowledged offset holds another message",
+    "linearizable/lost-update": "Two conflicting updates both succeeded",
+    "revisions/shared-revision": "Two writes got the same revision",
+    "revisions/repeated-write": "A write was applied twice",
+    "revisions/decreasing-revision": "The revision went backwards",
+    "revisions/wrong-state": "A read does not match its revision",
+    "linearizable/read-from-nowhere": "A read returned a value that was never written",
+    "linearizable/read-of-a-failed-write": "A rejected write took effect",
+    "set-full/unexpected": "A read shows an element that was not added",
+    "set-full/duplicated": "A read shows an element twice",
+    "stream/duplicated": "Messages were stored twice",
+    "stream/reordered": "Messages were stored out of order",
+    "delivery/duplicated": "Elements were delivered twice",
+    "unique-ids/decreasing": "Identifiers went backwards",
+    "unique-ids": "Identifiers were handed out twice",
+    "bank": "Money appeared or vanished",
+    "locks": "Locks are not exclusive",
+    "leases/early-expiry": "A lease expired although it was kept alive",
+    "transactions": "Transactions are not isolated as promised",
+    "counter": "The counter is wrong",
+    _UNLISTED: "",
+    "linearizable": "Not linearizable",
+    "revisions/missed-event": "A watch missed an event",
+    "revisions/partial-revision": "A watch missed part of a revision",
+    "revisions/duplicate-event": "A watch delivered an event twice",
+    "revisions/reordered-event": "A watch delivered events out of order",
+    "revisions/unrequested-event": "A watch delivered an event that it should not",
+    "revisions/early-progress": "A watch reported progress ahead of its events",
+    "revisions/unrequested-progress": "A watch reported progress from before its start",
+    "linearizable/stale-read": "Stale reads",
+    "revisions/stale-read": "Stale reads",
+    "staleness/stale-read": "Stale reads",
+    "set-full/stale": "Stale reads",
+    "set-full": "Elements of the set are wrong",
+    "delivery": "Elements of the queue are wrong",
+    "offsets": "Messages of the log are wrong",
+    "gossip": "Membership is wrong",
+    "total-availability": "Nodes did not serve",
+}
+"""The headline for "checker/kind", or else for the checker, the most serious first: permanent damage, then
+wrong responses, then late ones. Any other anomaly is named by its kind, and ranks at `_UNLISTED`."""
+
+_RANKS = {name: rank for rank, name in enumerate(_HEADLINES)}
+
+
+class NamedAnomaly(NamedTuple):
+    """One piece of a verdict's evidence, with its headline."""
+
+    verdict: Verdict
+    evidence: Evidence | None
+    """None if the verdict has no evidence."""
+    kind: str
+    headline: str
+    """Empty if neither the checker nor the kind says what happened."""
+    rank: int
+
+
+def rank_anomalies(results: Results) -> list[NamedAnomaly]:
+    """Return the anomalies that decided the run's outcome, the most serious first."""
+    validity = "allowed" if results.outcome == "allowed" else "invalid"
+    deciding = [
+        verdict
+        for verdict in results.verdicts
+        if verdict.valid == validity and (results.outcome != "invalid" or verdict.outcome == "safety")
+    ]
+    return sorted((one for verdict in deciding for one in name_anomalies(verdict)), key=lambda one: one.rank)
+
+
+def name_anomalies(verdict: Verdict) -> list[NamedAnomaly]:
+    """Return the verdict's anomalies, the most serious first."""
+    named = [_name_anomaly(verdict, one) for one in verdict.evidence] or [_name_anomaly(verdict, None)]
+    return sorted(named, key=lambda one: one.rank)
+
+
+def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
+    # Verdicts of version 0.1 have the kind only in their details.
+    given = "" if evidence is None else evidence.kind or str(evidence.details.get("kind", ""))
+    kind = "-".join(given.lower().split())
+    entry = next((one for one in (f"{verdict.checker}/{kind}", verdict.checker) if one in _RANKS), _UNLISTED)
+    by_kind = kind and f"{kind.replace('-', ' ').capitalize()} ({verdict.checker})"
+    return NamedAnomaly(verdict, evidence, kind, _HEADLINES[entry] or by_kind, _RANKS[entry])
+
+
+def name_broken_invariant(problem: ProblemRecord) -> str:
+    """Return the headline for a violation that the simulator saw in a node, or "" for any other problem."""
+    is_invariant = problem.kind == "violation" and " (seen on " in problem.message
+    name = problem.message.partition(":")[0] if is_invariant else ""
+    return f"{name[:1].upper()}{name[1:]} was violated" if 0 < len(name) <= _INVARIANT_NAME_MAX else ""

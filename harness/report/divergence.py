@@ -1,0 +1,89 @@
+"""Finds where replicas first differ, from the comparison of their copies at the end of a run.
+
+The run records only some of the differing keys, and only their last versions. So the result is the oldest of
+the recorded differences, and the replicas may have diverged before it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.formatting import format_nodes, format_value
+
+_UPDATES = ("write", "cas", "add")
+
+
+@dataclass(frozen=True, slots=True)
+class Divergence:
+    """One key on which the replicas differ."""
+
+    key: str
+    odd_nodes: tuple[str, ...]
+    """The nodes outside the largest group of equal copies. Empty if no group is the largest."""
+    text: str
+    """Which nodes have which value."""
+    write: tuple[Op, Op | None] | None
+    """The invocation and completion of the write of the newest value among the copies, if it is known."""
+
+
+def find_first_divergence(
+    history: History, differences: Mapping[str, Mapping[str, Any]]
+) -> Divergence | None:
+    """Return the difference whose write is the oldest. `differences` is {key: {node: [value, version]}}."""
+    writes = _index_writes(history)
+    found = [_analyse_difference(key, copies, writes) for key, copies in differences.items()]
+    return min(found, key=lambda one: one.write[0].index if one.write else len(history), default=None)
+
+
+_Writes = Mapping[tuple[str, str], Sequence[tuple[Op, Op | None]]]
+
+
+def _index_writes(history: History) -> _Writes:
+    """Return the updates that did not fail, by the last part of the stored key and by the value."""
+    writes = defaultdict(list)
+    for begun, ended in history.pairs():
+        if begun.f not in _UPDATES or (ended is not None and ended.type == "fail"):
+            continue
+        value = begun.value
+        if begun.f == "add":  # an element is stored under a key of its own
+            items = {value if isinstance(value, int | str) else "": value}
+        elif begun.key is None and isinstance(value, dict):
+            items = value
+        else:
+            items = {begun.key or "": value[-1] if begun.f == "cas" and isinstance(value, list) else value}
+        for key, written in items.items():
+            writes[_get_last_part(key), str(written)].append((begun, ended))
+    return writes
+
+
+def _get_last_part(key: object) -> str:
+    return str(key).rpartition("/")[2]
+
+
+def _analyse_difference(key: str, copies: Mapping[str, Any], writes: _Writes) -> Divergence:
+    groups: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
+    for node, (value, version) in copies.items():
+        groups[repr(value), version].append(node)
+    largest, *others = sorted(groups.values(), key=len, reverse=True)
+    has_largest = bool(others) and len(largest) > len(others[0])
+    candidates = [
+        found[0]
+        for value, _ in copies.values()
+        if value is not None and len(found := writes.get((_get_last_part(key), str(value)), ())) == 1
+    ]
+    return Divergence(
+        key=key,
+        odd_nodes=tuple(node for group in others for node in group) if has_largest else (),
+        text=", but ".join(
+            f"{_format_copy(*copies[group[0]])} on {format_nodes(group)}" for group in (*others, largest)
+        ),
+        write=max(candidates, key=lambda write: write[0].index, default=None),
+    )
+
+
+def _format_copy(value: Any, version: int) -> str:
+    return "missing" if value is None else format_value(value) + f" (version {version})" * bool(version)

@@ -1,0 +1,266 @@
+"""Explains a failed run in a few sentences: the first wrong event, the faults around it, and what it hit.
+
+Rules
+-----
+1. The sentences state what happened in which order. They never name a cause.
+2. If no fault touched the node of the wrong event, they say so before they name faults on other nodes.
+3. An operation's node is the node of its client.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.report import log_events, run_files, run_logs
+from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
+from splitbrain.harness.report.findings import Finding, locate_failures
+from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
+from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
+from splitbrain.harness.report.run_files import Run
+
+GROUPS_MAX = 12
+"""The number of groups of affected operations that the report lists."""
+_FAULTS_MAX = 3
+"""The number of faults that one sentence names."""
+_NO_FAULT = "No fault was injected in this run."
+_CLIENT_ACTIONS = ("compact",)
+"""The operator actions that workloads run as client operations."""
+
+
+@dataclass(frozen=True, slots=True)
+class AffectedGroup:
+    """The affected operations that one node completed in one role, under the same faults."""
+
+    node: str
+    role: str
+    count: int
+    first: float
+    last: float
+    faults: str
+    """The faults on the node at that time, or else its next one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Explanation:
+    """A failure in its context."""
+
+    finding: Finding
+    title: str
+    context: list[str]
+    """The sentences about roles, faults and operator actions."""
+    summary: str
+    """The sentence about the affected operations, or "" if there is only one."""
+    groups: list[AffectedGroup]
+    """The largest groups, in the order of time."""
+    omitted: int
+    """The number of affected operations in the other groups."""
+
+    @property
+    def sentences(self) -> list[str]:
+        return [f"{self.title}: {self.finding.text}", *self.context, *filter(None, [self.summary])]
+
+
+def explain_run(directory: Path) -> list[str]:
+    """Return the explanation of the run in `directory` as plain sentences, or [] if there is nothing to
+    explain. Raises NotADirectoryError or NewerFormat."""
+    run = run_files.load(directory)
+    findings = list_findings(run)
+    logs = run_logs.read_logs(run, findings[0].at) if findings else []
+    explanations = build_explanations(run, findings, logs)
+    return [sentence for one in explanations for sentence in one.sentences]
+
+
+def list_findings(run: Run) -> list[Finding]:
+    """Return the run's first failure and its most serious one, which may be the same."""
+    if run.history is None or run.results is None:
+        return []
+    return locate_failures(run.history, run.results, run.steps)
+
+
+def build_explanations(run: Run, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
+    """Return an explanation for each of the run's `findings`."""
+    if run.history is None or not findings:
+        return []
+    spans = list_fault_spans(run.history, run.nodes)
+    # A log with a gap may lack a change of role.
+    complete = [] if any(log.omitted for log in logs) else logs
+    roles = RoleTimeline(run.steps or log_events.extract_protocol_events(complete, run.history), spans)
+    narrator = _Narrator(run.history, spans, roles)
+    titles = ["First wrong event"]
+    if len(findings) > 1:
+        titles = [
+            f"{rank} ({one.headline})" for rank, one in zip((*titles, "Most serious"), findings, strict=True)
+        ]
+    first, *rest = (narrator.explain(finding, title) for finding, title in zip(findings, titles, strict=True))
+    return [first, *(replace(one, context=[s for s in one.context if s != _NO_FAULT]) for one in rest)]
+
+
+class _Narrator:
+    """Relates findings to the faults and roles of one run."""
+
+    def __init__(self, history: History, spans: Sequence[FaultSpan], roles: RoleTimeline) -> None:
+        self._history = history
+        self._faults = [span for span in spans if not span.is_action]
+        self._actions = [span for span in spans if span.is_action]
+        self._roles = roles
+
+    def explain(self, finding: Finding, title: str) -> Explanation:
+        faults = self._select_faults(finding)
+        context = [
+            *self._describe_roles(finding),
+            *self._describe_faults(finding, faults),
+            *self._describe_actions(finding, faults),
+        ]
+        groups = self._group_operations(finding.affected) if len(finding.affected) > 1 else []
+        largest = sorted(groups, key=lambda group: -group.count)
+        return Explanation(
+            finding,
+            title,
+            context,
+            _summarize_groups(finding, groups) if groups else "",
+            sorted(largest[:GROUPS_MAX], key=lambda group: group.first),
+            sum(group.count for group in largest[GROUPS_MAX:]),
+        )
+
+    def _describe_roles(self, finding: Finding) -> Iterator[str]:
+        if len(finding.nodes) == 1 and (role := self._roles.find_role(finding.nodes[0], finding.at)):
+            yield f"At that time, {finding.nodes[0]} was {role}."
+
+    def _select_faults(self, finding: Finding) -> list[FaultSpan]:
+        """Return the faults on the finding's nodes that were active at its time, or else the last one."""
+        return _select_latest([one for one in self._faults if _has_touched(one, finding)], finding.at)
+
+    def _describe_faults(self, finding: Finding, own: Sequence[FaultSpan]) -> Iterator[str]:
+        if not self._faults:
+            yield _NO_FAULT
+            return
+        at, where = finding.at, format_nodes(finding.nodes) or "any node"
+        later = self._select_faults_in_window(finding)
+        if own:
+            which = "In effect" if own[0].is_active(at) else "The last fault before it"
+            yield f"{which} on {where}: {self._list_spans(own, at)}."
+        else:
+            yield f"No fault had touched {where} by then."
+        # A fault elsewhere matters to the reader only if it is at least as recent.
+        since = min(at, max((one.end for one in own), default=0.0))
+        others = _select_latest([one for one in self._faults if not _has_touched(one, finding)], at)
+        if others := [one for one in others if one.end >= since]:
+            which = "In effect" if others[0].is_active(at) else "The most recent fault was"
+            yield f"{which} elsewhere: {self._list_spans(others, at)}."
+        if later:
+            period = "Before it was found missing" if finding.is_loss else f"Afterwards on {where}"
+            yield f"{period}: {self._list_spans(later, at)}."
+
+    def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
+        """Return the faults that began after the finding's time, and overlap the window of its damage."""
+        if finding.window is None:
+            return []
+        begin, end = finding.window
+        return [
+            one
+            for one in self._faults
+            if finding.at < one.requested <= end
+            and one.end >= begin
+            and (finding.is_loss or _has_touched(one, finding))
+        ]
+
+    def _describe_actions(self, finding: Finding, faults: Sequence[FaultSpan]) -> Iterator[str]:
+        at = finding.at
+        periods = [(at, at), *((one.begin, min(one.end, at)) for one in faults)]
+        periods += [(one.begin, one.begin) for one in self._select_faults_in_window(finding)[:1]]
+        overlapping = [
+            one
+            for one in self._actions
+            if any(one.begin <= end and begin <= one.end for begin, end in periods)
+        ]
+        if overlapping:
+            yield f"Operator action at the same time: {self._list_spans(overlapping, at)}."
+        elif earlier := _select_latest(self._actions, at):
+            yield f"The last operator action before it: {self._list_spans(earlier, at)}."
+        requests = (
+            begun
+            for begun, ended in (self._history.pairs() if {*_CLIENT_ACTIONS} & {*self._history.fs} else ())
+            if begun.f in _CLIENT_ACTIONS
+            and begun.time / 1e9 <= at
+            and (ended is None or ended.type != "fail")
+        )
+        if last := max(requests, key=lambda op: op.index, default=None):
+            yield (
+                f"The last operator action of a client: “{last.f} {format_value(last.value)}”, sent to "
+                f"{last.node} at {format_seconds(last.time / 1e9)}, "
+                f"{format_duration(at - last.time / 1e9)} earlier."
+            )
+
+    def _list_spans(self, spans: Sequence[FaultSpan], at: float) -> str:
+        more = f"; and {len(spans) - _FAULTS_MAX} more" if len(spans) > _FAULTS_MAX else ""
+        return "; ".join(self._describe_span(one, at) for one in spans[:_FAULTS_MAX]) + more
+
+    def _describe_span(self, span: FaultSpan, at: float) -> str:
+        if span.requested <= at < span.begin:
+            order = "was just being injected"
+        elif span.begin > at:
+            order = f"began {format_duration(span.begin - at)} later"
+        elif span.end < at:
+            order = f"ended {format_duration(at - span.end)} earlier"
+        else:
+            order = f"began {format_duration(at - span.begin)} earlier"
+        role = self._roles.find_victim_role(span)
+        if role == LEADER and self._roles.find_role(span.victim or "", min(span.end, at)) == DEPOSED:
+            role += ", and was deposed meanwhile"
+        victim = f" ({span.victim} was {role})" if role else ""
+        end = "the end" if math.isinf(span.end) else format_seconds(span.end)
+        return f"{span.text}{victim} from {format_seconds(span.begin)} to {end}, which {order}"
+
+    def _group_operations(self, operations: Sequence[Op]) -> list[AffectedGroup]:
+        times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
+        for op in operations:
+            node, at = op.node or "", op.time / 1e9
+            times[node, self._roles.find_role(node, at), self._name_faults(node, at)].append(at)
+        return [
+            AffectedGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
+            for (node, role, faults), found in times.items()
+        ]
+
+    def _name_faults(self, node: str, at: float) -> str:
+        pending = [one for one in self._faults if node in one.nodes and one.end >= at]
+        if active := [one for one in pending if one.is_active(at)]:
+            return "; ".join(f"{one.text} since {format_seconds(one.begin)}" for one in active)
+        return f"none; next: {pending[0].text} at {format_seconds(pending[0].begin)}" if pending else "none"
+
+
+def _has_touched(span: FaultSpan, finding: Finding) -> bool:
+    return not finding.nodes or not span.nodes.isdisjoint(finding.nodes)
+
+
+def _select_latest(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:
+    """Return the spans that are active at the time `at`, the newest first, or else the last that ended."""
+    active = [one for one in reversed(spans) if one.is_active(at)]
+    return active or sorted((one for one in spans if one.end < at), key=lambda one: one.end)[-1:]
+
+
+def _summarize_groups(finding: Finding, groups: Sequence[AffectedGroup]) -> str:
+    """Return a sentence such as "All 32 lost writes were acknowledged by n2 (the leader), between ..."."""
+    by_node: defaultdict[str, list[AffectedGroup]] = defaultdict(list)
+    for group in groups:
+        by_node[group.node].append(group)
+    total = len(finding.affected)
+    what = "lost writes were acknowledged" if finding.is_loss else "affected operations were answered"
+    period = (
+        f"between {format_seconds(min(one.first for one in groups))} "
+        f"and {format_seconds(max(one.last for one in groups))}"
+    )
+    if len(by_node) == 1:
+        roles = list(dict.fromkeys(one.role or "in an unknown role" for one in groups))
+        role = f" ({', then '.join(roles)})" if any(one.role for one in groups) else ""
+        return f"All {total:,} {what} by {groups[0].node}{role}, {period}."
+    counts = sorted(
+        ((sum(one.count for one in some), node) for node, some in by_node.items()), key=lambda one: -one[0]
+    )
+    shares = ", ".join(f"{count:,} by {node}" for count, node in counts[:5]) + ", …" * (len(counts) > 5)
+    return f"The {total:,} {what} {period}: {shares}."

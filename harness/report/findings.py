@@ -1,0 +1,181 @@
+"""Locates a run's failures: on which node, at what time and in which operation each first showed."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.anomalies import NamedAnomaly, name_broken_invariant, rank_anomalies
+from splitbrain.harness.report.divergence import Divergence, find_first_divergence
+from splitbrain.harness.report.formatting import format_nodes, format_operation, format_seconds
+from splitbrain.harness.store import ProblemRecord, Results
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
+
+_EXPLAINED = ("invalid", "allowed", "crashed", "no liveness")
+_LOSSES = ("lost", "lost-message")
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """The first instance of one failure. Its times are in seconds since the run began."""
+
+    headline: str
+    at: float
+    nodes: tuple[str, ...]
+    text: str
+    """One or two sentences that say what happened, where and when."""
+    window: tuple[float, float] | None = None
+    """For damage that showed only later, the times between which it happened."""
+    affected: tuple[Op, ...] = ()
+    """The completions of all operations that the failure hit, if the checker lists them."""
+    is_loss: bool = False
+    reason: str = ""
+    """The checker's account of why the event is wrong, if `text` does not say it."""
+
+
+def locate_failures(history: History, results: Results, steps: Sequence[ProtocolEvent]) -> list[Finding]:
+    """Return the first instance of the most serious failure, preceded by the run's first failure if that is
+    another one. The list is empty if the run did not fail, or if no failure has a time."""
+    if results.outcome not in _EXPLAINED or not len(history):
+        return []
+    operations = _OperationIndex(history)
+    anomalies = [one for anomaly in rank_anomalies(results) for one in _locate_anomaly(operations, anomaly)]
+    end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
+    problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
+    found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
+    if not found:
+        return []
+    worst = min((one for one in found if one.headline == found[0].headline), key=lambda one: one.at)
+    first = min(found, key=lambda one: one.at)
+    return [first, worst] if first.at < worst.at else [worst]
+
+
+class _OperationIndex:
+    """Finds the client operation to which an event belongs."""
+
+    def __init__(self, history: History) -> None:
+        self.history = history
+
+    def list_events(self, indices: object) -> list[Op]:
+        """Return the client events with these indices in order, ignoring all that is not such an index."""
+        listed = indices if isinstance(indices, list) else [indices]
+        valid = sorted({one for one in listed if type(one) is int and 0 <= one < len(self.history)})
+        return [op for one in valid if not isinstance((op := self.history.ops[one]).process, str)]
+
+    def find_operation(self, event: Op) -> tuple[Op, Op | None]:
+        """Return the invocation and the completion of the event's operation."""
+        columns, ops = self.history.operations, self.history.ops
+        row = int(((columns.invoke == event.index) | (columns.complete == event.index)).argmax())
+        complete = int(columns.complete[row])
+        return ops[int(columns.invoke[row])], ops[complete] if complete >= 0 else None
+
+    def describe(self, event: Op) -> str:
+        begun, ended = self.find_operation(event)
+        outcome = ("", "ok", "fail", "info").index(ended.type if ended is not None else "info")
+        key = "" if begun.key is None else f" on key {str(begun.key)[:40]}"
+        text = format_operation(begun, ended, outcome)
+        # A structured value says little in a few words, and the evidence explains it.
+        return f"“{begun.f if '{' in text or len(text) > 48 else text}”{key}"
+
+
+def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Iterator[Finding]:
+    evidence, headline = anomaly.evidence, anomaly.headline or f"A violation of {anomaly.verdict.checker}"
+    if evidence is None:
+        return
+    if isinstance(differences := anomaly.verdict.details.get("differences"), dict):
+        if evidence is anomaly.verdict.evidence[0] and (
+            divergence := find_first_divergence(operations.history, differences)
+        ):
+            count = anomaly.verdict.details.get("keys that differ", len(differences))
+            yield _locate_divergence(operations, headline, divergence, len(differences), count)
+        return
+    events = operations.list_events(evidence.operations)
+    affected = tuple(operations.list_events(evidence.details.get("affected")))
+    if not events:
+        return
+    if anomaly.kind in _LOSSES and (acknowledged := [op for op in events[:-1] if op.type == "ok"]):
+        seen, missed = (operations.list_events(evidence.details.get(one)) for one in ("seen", "missed"))
+        write = (affected or acknowledged)[0]
+        yield _locate_loss(operations, headline, write, seen, (missed or events)[-1], affected)
+        return
+    begun, ended = operations.find_operation(
+        (affected or operations.list_events(evidence.accused) or events[-1:])[0]
+    )
+    event = ended or begun
+    client = (
+        f"{event.node} answered" if event.node and event.type == "ok" else f"{event.node or 'a client'} ran"
+    )
+    text = (
+        f"At {format_seconds(event.time / 1e9)}, {client} {operations.describe(event)} "
+        f"(process {event.process}, begun at {format_seconds(begun.time / 1e9)})."
+    )
+    reason = evidence.summary if event.index in evidence.operations else ""
+    yield Finding(headline, event.time / 1e9, _list_nodes(event), text, affected=affected, reason=reason)
+
+
+def _locate_loss(
+    operations: _OperationIndex,
+    headline: str,
+    write: Op,
+    seen: list[Op],
+    missed: Op,
+    affected: tuple[Op, ...],
+) -> Finding:
+    """Locate a loss at the acknowledgement of `write`. `seen` has the last read that showed it, if any."""
+    at = write.time / 1e9
+    verb = "showed" if write.f == "read" else "acknowledged"
+    text = f"At {format_seconds(at)}, {write.node or 'the system'} {verb} {operations.describe(write)}. "
+    text += f"It was still read {_describe_place(seen[0])}, and" if seen else "It"
+    text += f" was missing {_describe_place(missed)}."
+    window = (max(op.time for op in (write, *seen)) / 1e9, missed.time / 1e9)
+    return Finding(headline, at, _list_nodes(write), text, window, affected, is_loss=True)
+
+
+def _locate_divergence(
+    operations: _OperationIndex, headline: str, divergence: Divergence, recorded: int, count: int
+) -> Finding:
+    end = operations.history.ops[-1].time / 1e9
+    odd = divergence.odd_nodes
+    text = (
+        f"{format_nodes(odd)} {'differs' if len(odd) == 1 else 'differ'} from the other replicas"
+        if odd
+        else "No group of equal replicas is the largest"
+    )
+    text += f": at the end, key {divergence.key} is {divergence.text}."
+    if divergence.write is None:
+        return Finding(headline, end, odd, f"{text} The history does not show when that was written.")
+    begun, ended = divergence.write
+    event = ended if ended is not None and ended.type == "ok" else begun
+    verb = "sent" if event is begun else "acknowledged"
+    text += (
+        f" The newest of these values is from {operations.describe(begun)}, {verb} {_describe_place(event)}."
+    )
+    if count > 1:
+        among = (
+            f"{count:,} differing keys"
+            if recorded == count
+            else f"{recorded} recorded of {count:,} differing keys"
+        )
+        text += f" Of the {among}, no other has an older known write."
+    return Finding(headline, event.time / 1e9, odd, text, (event.time / 1e9, end))
+
+
+def _locate_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
+    """Locate a crash, or a broken invariant, which stops a simulated run at the time `end`."""
+    if problem.kind == "crash" and problem.at is not None:
+        node = problem.message.partition(" ")[0]
+        text = f"At {format_seconds(problem.at)}, {node} exited by itself."
+        yield Finding("An agent crashed", problem.at, (node,), text)
+    elif problem.kind == "violation" and (seen := re.search(r" \(seen on (\S+)\)", problem.message)):
+        text = f"At {format_seconds(end)}, {seen[1]} broke an invariant."
+        yield Finding(name_broken_invariant(problem) or "A broken invariant", end, (seen[1],), text)
+
+
+def _list_nodes(event: Op) -> tuple[str, ...]:
+    return (event.node,) if event.node else ()
+
+
+def _describe_place(event: Op) -> str:
+    return f"{f'on {event.node} ' if event.node else ''}at {format_seconds(event.time / 1e9)}"

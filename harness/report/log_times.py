@@ -1,0 +1,118 @@
+"""Converts the timestamps of log lines to seconds since the run began.
+
+A node stamps its lines with its own wall clock, which a fault may have skewed. The history records each skew,
+so it can be undone. After a jump, a timestamp can stand for two times. The earliest one that keeps the log in
+order is chosen, and the line is marked as uncertain.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from splitbrain.harness.faults.timeline import Fault
+
+_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+_STAMP = (
+    r"(?:(?P<year>\d{4})[-/](?P<month>\d\d)[-/](?P<day>\d\d)"
+    rf"|(?P<redis_day>\d\d) (?P<redis_month>{'|'.join(_MONTHS)}) (?P<redis_year>\d{{4}}))"
+    r"[T ] ?(?P<hour>\d?\d):(?P<rest>\d\d:\d\d)(?:[.,](?P<fraction>\d{1,9}))?(?P<zone>Z|[+-]\d\d:?\d\d)?"
+)
+_AT_START = re.compile(r".{0,32}?" + _STAMP)
+"""A timestamp after at most a short prefix, such as a process id. Later ones belong to the message."""
+_IN_JSON = re.compile(r'"(?:ts|time|@?timestamp)": ?"' + _STAMP)
+
+_NEAR_SECONDS = 600.0
+"""A timestamp further than this outside the run is from another run, or in another time zone."""
+_SLACK_SECONDS = 0.1
+"""The error of a fault's recorded times, and of the order of a log's lines."""
+
+
+class ClockPeriod(NamedTuple):
+    """A period in which a node's wall clock was `offset` ahead at first, and gained `drift` each second."""
+
+    begin: float
+    end: float
+    offset: float = 0.0
+    drift: float = 0.0
+
+
+class LineTime(NamedTuple):
+    seconds: float
+    is_uncertain: bool
+
+
+def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockPeriod]:
+    """Yield the periods in which the node's wall clock was wrong. A strobe has one per offset."""
+    for fault in faults:
+        clocks = fault.value.get("clocks") if isinstance(fault.value, Mapping) else None
+        if isinstance(clocks, Mapping) and isinstance(clock := clocks.get(node), Mapping):
+            offset, drift, strobe = (float(clock.get(name) or 0) for name in ("offset", "drift", "strobe"))
+            for one in {offset, offset + strobe}:
+                yield ClockPeriod(fault.begin_ns / 1e9, fault.end_ns / 1e9, one, drift)
+
+
+class LogClock:
+    """Places one node's log lines in a run that began at `began` and lasted `seconds`."""
+
+    def __init__(self, began: datetime | None, seconds: float, skewed: Sequence[ClockPeriod] = ()) -> None:
+        self._began = began
+        self._seconds = seconds
+        edges = sorted({(one.begin, one.end) for one in skewed})
+        ends = [-math.inf, *(end for _, end in edges)]
+        begins = [*(begin for begin, _ in edges), math.inf]
+        self._periods = [*skewed, *map(ClockPeriod, ends, begins)]
+
+    def place(self, line: str, previous: float = -math.inf) -> LineTime | None:
+        """Return the line's time, or None if it has none. `previous` is the time of the line before it."""
+        match = _find_stamp(line)
+        if match is None:
+            return None
+        is_coarse = match["fraction"] is None
+        slack = _SLACK_SECONDS + is_coarse
+        for stamp in self._read_stamp(match):
+            if times := sorted(self._undo_skew(stamp, slack)):
+                ordered = [one for one in times if one >= previous - slack] or times[-1:]
+                at = ordered[0]
+                if is_coarse and at < previous < at + 1:
+                    at = previous
+                return LineTime(round(at, 6), is_coarse or ordered[-1] - ordered[0] > _SLACK_SECONDS)
+        return None
+
+    def _read_stamp(self, match: re.Match[str]) -> Iterator[float]:
+        """Yield the timestamp in seconds since the run began: if it has no zone, in the run's and in UTC."""
+        if self._began is not None and (moment := _parse_stamp(match)):
+            for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:
+                yield (moment.replace(tzinfo=zone) - self._began).total_seconds()
+
+    def _undo_skew(self, stamp: float, slack: float) -> Iterator[float]:
+        for begin, end, offset, drift in self._periods:
+            if drift <= -1:  # the clock stood still
+                continue
+            at = begin + (stamp - offset - begin) / (1 + drift) if drift else stamp - offset
+            if max(begin - slack, -_NEAR_SECONDS) <= at <= min(end + slack, self._seconds + _NEAR_SECONDS):
+                yield at
+
+
+def read_timestamp(line: str) -> datetime | None:
+    """Return the line's timestamp as its node wrote it, or None. One without a zone is read as UTC."""
+    moment = _parse_stamp(match) if (match := _find_stamp(line)) else None
+    return moment and moment.replace(tzinfo=moment.tzinfo or UTC)
+
+
+def _find_stamp(line: str) -> re.Match[str] | None:
+    return (_IN_JSON.search(line) if line.startswith("{") else None) or _AT_START.match(line)
+
+
+def _parse_stamp(match: re.Match[str]) -> datetime | None:
+    day = f"{match['year']}-{match['month']}-{match['day']}"
+    if match["redis_year"]:
+        day = f"{match['redis_year']}-{_MONTHS.index(match['redis_month']) + 1:02}-{match['redis_day']}"
+    clock = f"{match['hour']:0>2}:{match['rest']}.{match['fraction'] or 0}"
+    try:
+        return datetime.fromisoformat(f"{day}T{clock}{match['zone'] or ''}")
+    except ValueError:
+        return None

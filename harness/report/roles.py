@@ -1,0 +1,61 @@
+"""Finds the role that a node had at a given time.
+
+The nodes' own role changes, from a trace or from complete logs, are the first source. The second is the
+leader that the system named, which the run asks for only during faults. Otherwise the role is unknown.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
+
+LEADER = "the leader"
+DEPOSED = "the deposed leader"
+"""A leader for which a successor exists."""
+
+
+class RoleTimeline:
+    """The nodes' roles during a run."""
+
+    def __init__(self, steps: Iterable[ProtocolEvent], spans: Sequence[FaultSpan]) -> None:
+        self._spans = spans
+        self._changes: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
+        self._elections: dict[int, float] = {}
+        """The time at which each term got its leader."""
+        for step in steps:
+            if step.role or step.ended:
+                self._changes[step.node].append(step)
+            if step.role == "leader":
+                self._elections.setdefault(step.term, step.at)
+
+    def find_role(self, node: str, at: float) -> str:
+        """Return the node's role as a noun phrase, such as "the leader", or "" if it is unknown."""
+        changes = self._changes.get(node, [])
+        place = bisect_right(changes, at, key=lambda step: step.at)
+        if not place or not (last := changes[place - 1]).role:
+            return self._find_role_named_by_system(node, at)
+        if last.role != "leader":
+            return f"a {last.role}"
+        has_successor = any(term > last.term and since <= at for term, since in self._elections.items())
+        return DEPOSED if has_successor else LEADER
+
+    def find_victim_role(self, span: FaultSpan) -> str:
+        """Return the role that the fault's single victim had when the fault began, or ""."""
+        if span.victim is None:
+            return ""
+        return LEADER if span.was_aimed_at_leader else self.find_role(span.victim, span.requested)
+
+    def _find_role_named_by_system(self, node: str, at: float) -> str:
+        active = [span for span in self._spans if span.is_active(at)]
+        named = [(since, leader) for span in active for since, leader in span.leaders if since <= at]
+        named += [(span.requested, span.victim) for span in active if span.was_aimed_at_leader]
+        leaders = [leader for _, leader in sorted(named, key=lambda one: one[0]) if leader is not None]
+        if not leaders:
+            return ""
+        if leaders[-1] == node:
+            return LEADER
+        return DEPOSED if node in leaders else "not the leader"

@@ -1,0 +1,51 @@
+"""Reads all logs of a run, and aligns them with its history."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.report import log_events, logs
+from splitbrain.harness.report.log_times import list_skewed_periods, read_timestamp
+from splitbrain.harness.report.run_files import Run
+
+
+def read_logs(run: Run, focus: float | None) -> list[logs.Log]:
+    """Read each node's log. Of a long one, keep also the lines around the time `focus`."""
+    history = run.history
+    seconds = float(history.time[-1]) / 1e9 if history is not None and len(history) else 0.0
+    faults = list_injected_faults(history) if history is not None else []
+
+    def read_all(began: datetime | None) -> list[logs.Log]:
+        return [
+            logs.read(path, node, len(run.logs), began, seconds, [*list_skewed_periods(faults, node)], focus)
+            for node, path in run.logs
+        ]
+
+    found = read_all(run.start_time)
+    is_unplaced = not any(at is not None for log in found for at in log.times)
+    began = _find_virtual_start_time(run, found) if run.steps and is_unplaced else None
+    return found if began is None else read_all(began)
+
+
+def _find_virtual_start_time(run: Run, found: list[logs.Log]) -> datetime | None:
+    """Return the time that the nodes' clocks showed when a simulated run began, or None.
+
+    The store does not record it. But the trace and the logs both have the nodes' first changes of role.
+    """
+    traced: dict[tuple[str, str, int], float] = {}
+    for step in run.steps:
+        traced.setdefault((step.node, step.role, step.term), step.at)
+    starts = []
+    for log in found:
+        for line in log.lines:
+            role = log_events.parse_role_change(line)
+            # A node can enter other roles several times in a term.
+            if role is None or role[0] not in ("leader", "candidate"):
+                continue
+            if (log.node, *role) in traced and (moment := read_timestamp(line)):
+                starts.append((traced[log.node, *role], moment))
+    if not starts:
+        return None
+    at, moment = min(starts)  # the first is the least likely to be under a clock fault
+    return moment - timedelta(seconds=at)

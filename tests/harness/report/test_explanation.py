@@ -1,0 +1,208 @@
+"""The explanation of a failed run, from histories that the real checkers judge."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from splitbrain.checkers.linearizability.linearizable import Linearizable
+from splitbrain.checkers.replicas import Replicas
+from splitbrain.checkers.set_full import SetFull
+from splitbrain.harness import report
+from splitbrain.harness.history import COMPARE, History
+from splitbrain.harness.report import formatting, run_files
+from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
+from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
+from splitbrain.harness.run.checking import judge
+from splitbrain.harness.store import ProblemRecord, protocol_trace
+
+ISOLATE_N2 = [["n2", "n1"], ["n1", "n2"], ["n2", "n3"], ["n3", "n2"]]
+
+
+class Story:
+    """A run of three nodes, written event by event."""
+
+    def __init__(self, run: Any, directory: Path) -> None:
+        self.run, self.directory = run, directory
+        run.events, run.logs, run.results = [], {}, None
+
+    def call(self, at: float, node: str, f: str, value: Any = None, result: Any = None, **more: Any) -> None:
+        process = len(self.run.events)
+        self.run.add(at - 0.002, "invoke", process, f, node=node, value=value, **more)
+        self.run.add(at, "ok", process, f, node=node, value=value if result is None else result, **more)
+
+    def act(self, at: float, f: str, value: Any) -> None:
+        self.run.add(at - 0.001, "info", "nemesis", f)
+        self.run.add(at, "info", "nemesis", f, value=value)
+
+    def inject(self, kind: str, begin: float, end: float, stop: Any = None, **value: Any) -> None:
+        self.act(begin, f"start-{kind}", value)
+        self.act(end + 0.001, f"stop-{kind}", {"cut": [], "nodes": value.get("nodes", []), **(stop or {})})
+
+    def read_stale_value(self, at: float, node: str) -> None:
+        self.call(0.1, "n1", "write", 1, key="r1")
+        self.call(0.2, "n1", "write", 2, key="r1")
+        self.call(0.3, "n1", "read", None, 2, key="r1")
+        self.call(at, node, "read", None, 1, key="r1")
+        self.call(30, "n1", "write", 3, key="r0")
+
+    def compare(self, **differences: Any) -> None:
+        found = {"differing": len(differences), "differences": differences}
+        self.act(40, COMPARE, {"nodes": ["n1", "n2", "n3"], "keys": 9, "waited": 5.0, **found})
+
+    def explain(self, *checkers: Any, problems: Any = ()) -> list[str]:
+        results = judge(History(self.run.ops()), checkers or [Linearizable("cas-register")], problems)
+        self.run.write(self.directory)
+        (self.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))
+        return explain_run(self.directory)
+
+
+@pytest.fixture
+def story(synthetic: Any, tmp_path: Path) -> Story:
+    return Story(synthetic(10, 3, members=False), tmp_path)
+
+
+def lose_writes_of_a_deposed_leader(story: Story) -> None:
+    story.call(1, "n2", "add", 0)
+    leaders = {"leaders": [[3.1, "n2"], [4.0, "n1"]]}
+    story.inject("partition", 3, 6, leaders, target="leader", cut=ISOLATE_N2)
+    for number in range(1, 33):
+        story.call(4.1 + number / 40, "n2", "add", number)
+    story.call(9, "n1", "read", None, [0])
+
+
+def test_lost_writes_are_grouped_by_node_role_and_time(story: Story) -> None:
+    lose_writes_of_a_deposed_leader(story)
+    assert story.explain(SetFull()) == [
+        "First wrong event: At 4.125 s, n2 acknowledged “add 1”. It was missing on n1 at 9.000 s.",
+        "At that time, n2 was the deposed leader.",
+        "In effect on n2: partition of n2 from n1 n3 (n2 was the leader, and was deposed meanwhile) "
+        "from 3.000 s to 6.000 s, which began 1.12 s earlier.",
+        "All 32 lost writes were acknowledged by n2 (the deposed leader), between 4.125 s and 4.900 s.",
+    ]
+    page = report.write(story.directory).read_text()
+    assert page.index("<h1") < page.index("All 32 lost writes") < page.index("What is promised")
+
+
+def test_a_change_of_role_in_the_trace_splits_a_group(story: Story) -> None:
+    lose_writes_of_a_deposed_leader(story)
+    story.explain(SetFull())
+    elections = [("n2", 0.5, 1), ("n1", 4.51, 2)]
+    steps = [{"node": node, "at": at, "role": "leader", "term": term} for node, at, term in elections]
+    protocol_trace.write(story.directory, steps, began=0.0)
+    run = run_files.load(story.directory)
+    (explained,) = build_explanations(run, list_findings(run), [])
+    assert [(one.role, one.count) for one in explained.groups] == [
+        ("the leader", 16),
+        ("the deposed leader", 16),
+    ]
+
+
+def test_an_old_store_without_a_list_of_affected_operations_is_explained(story: Story) -> None:
+    lose_writes_of_a_deposed_leader(story)
+    sentences = story.explain(SetFull())
+    path = story.directory / "verdicts.json"
+    stored = msgspec.json.decode(path.read_bytes())
+    (evidence,) = stored["verdicts"][0]["evidence"]
+    del evidence["kind"]
+    evidence["details"] = {"kind": "lost"}
+    path.write_bytes(msgspec.json.encode(stored))
+    assert explain_run(story.directory) == sentences[:-1]
+
+
+def test_a_loss_names_the_fault_between_the_last_sighting_and_the_first_miss(story: Story) -> None:
+    story.call(1, "n1", "add", 7)
+    story.inject("pause", 2, 3, nodes=["n1"])
+    story.call(4, "n2", "read", None, [7])
+    story.inject("kill", 5, 6, nodes=["n1", "n2", "n3"])
+    story.call(7, "n3", "read", None, [])
+    story.inject("pause", 8, 9, nodes=["n1"])
+    story.call(10, "n3", "read", None, [])
+    first, *context = story.explain(SetFull())
+    assert first.endswith("It was still read on n2 at 4.000 s, and was missing on n3 at 7.000 s.")
+    assert context == [
+        "No fault had touched n1 by then.",
+        "Before it was found missing: kill of n1 n2 n3 from 5.000 s to 6.000 s, which began 4.00 s later.",
+    ]
+
+
+def test_a_fault_on_another_node_is_not_attributed_to_this_one(story: Story) -> None:
+    story.inject("pause", 3, 6, nodes=["n3"])
+    story.inject("kill", 7, 8, nodes=["n2"])
+    story.read_stale_value(5, "n2")
+    assert story.explain() == [
+        "First wrong event: At 5.000 s, n2 answered “read 1” on key r1 (process 14, begun at 4.998 s).",
+        "No fault had touched n2 by then.",
+        "In effect elsewhere: pause of n3 from 3.000 s to 6.000 s, which began 2.00 s earlier.",
+    ]
+
+
+def test_a_fault_that_was_being_injected_is_not_denied(story: Story) -> None:
+    story.inject("pause", 5.0005, 6, nodes=["n2"])
+    story.read_stale_value(5, "n2")
+    assert story.explain()[1].endswith("which was just being injected.")
+
+
+def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(story: Story) -> None:
+    story.inject("maintenance", 0.5, 0.6, nodes=["n1"], condition="snapshot")
+    story.inject("maintenance", 2, 3.5, nodes=["n2"], condition="defragmentation", background=True)
+    story.inject("gremlin", 3, 4, nodes=["n2"])
+    story.read_stale_value(5, "n2")
+    assert story.explain()[1:] == [
+        "The last fault before it on n2: gremlin of n2 from 3.000 s to 4.000 s, which ended 1.00 s earlier.",
+        "Operator action at the same time: maintenance (defragmentation) on n2 from 2.000 s to 3.500 s, "
+        "which ended 1.50 s earlier.",
+    ]
+
+
+def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(story: Story) -> None:
+    story.read_stale_value(12, "n3")
+    story.call(8, "n1", "write", 5, key="r2")
+    story.call(9, "n1", "write", 6, key="r0")
+    story.inject("kill", 8.01, 8.5, nodes=["n3"])
+    story.inject("pause", 11, 13, nodes=["n1"])
+    story.compare(
+        r0={"n1": [3, 9], "n2": [3, 9], "n3": [6, 7]}, r2={"n1": [5, 6], "n2": [5, 6], "n3": [None, 0]}
+    )
+    assert story.explain(Linearizable("cas-register"), Replicas()) == [
+        "First wrong event: n3 differs from the other replicas: at the end, key r2 is missing on n3, but "
+        "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged on n1 "
+        "at 8.000 s. Of the 2 differing keys, no other has an older known write.",
+        "No fault had touched n3 by then.",
+        "Afterwards on n3: kill of n3 from 8.010 s to 8.500 s, which began 10.0 ms later.",
+    ]
+    headline, _, why = formatting.build_headline(run_files.load(story.directory).results)
+    assert headline == "Replicas have diverged"
+    assert why.startswith("2 of 9 keys still differ")
+
+
+def test_an_earlier_lesser_anomaly_comes_before_the_most_serious(story: Story) -> None:
+    story.read_stale_value(5, "n2")
+    story.compare(size={"n1": [1, 0], "n2": [2, 0], "n3": [3, 0]})
+    first, _, worst = story.explain(Linearizable("cas-register"), Replicas())
+    assert first.startswith("First wrong event (Stale reads): At 5.000 s, n2")
+    assert worst.startswith(
+        "Most serious (Replicas have diverged): No group of equal replicas is the largest"
+    )
+    assert worst.endswith("The history does not show when that was written.")
+
+
+def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
+    story.call(1, "n1", "write", 1, key="r1")
+    story.inject("power", 2, 3, nodes=["n2"])
+    story.call(9, "n1", "read", None, 1, key="r1")
+    assert story.explain() == []
+    crash = ProblemRecord(kind="crash", message="n2 ended on its own: exit status 1", at=3.25)
+    assert story.explain(problems=[crash]) == [
+        "First wrong event: At 3.250 s, n2 exited by itself.",
+        "The last fault before it on n2: power of n2 from 2.000 s to 3.000 s, which ended 250 ms earlier.",
+    ]
+
+
+def test_faults_between_two_events_of_a_diagram_are_drawn_in_their_order() -> None:
+    faults = [LabelledFault(10, 20, "", "kill"), LabelledFault(30, 40, "", "pause")]
+    kill, pause = lay_out_fault_bands([(0, 100.0), (50, 200.0)], 300.0, faults)
+    assert 100 < kill.x < kill.x + kill.width < pause.x < pause.x + pause.width < 200
