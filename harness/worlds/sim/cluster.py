@@ -39,6 +39,7 @@ from splitbrain.harness.worlds import (
     Skew,
     make_unsupported_error,
 )
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.departures import EventFaultDecider
@@ -56,6 +57,7 @@ SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
     *("commands", "clients", "users", "clock reading"),
     "stalled disk",
     *RESOURCE_CAPABILITIES,
+    *SYSCALL_CAPABILITIES,
     *("jitter", "corruption", "bandwidth", "protocols"),
 }
 

@@ -11,6 +11,7 @@ import pytest
 
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape, Skew, conformance
 from splitbrain.harness.worlds.conformance import suite
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.cluster import SimCluster
@@ -26,7 +27,7 @@ def test_it_conforms(check: conformance.Check, tmp_path: Path) -> None:
 def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
     of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *RESOURCE_CAPABILITIES}
     of_processes = {"commands", "clients", "users", "stalled disk"}  # a stall stops only some threads
-    assert CAPABILITIES.keys() - Sim.capabilities == of_processes | of_kernels
+    assert CAPABILITIES.keys() - Sim.capabilities == of_processes | of_kernels | SYSCALL_CAPABILITIES
 
 
 # --- What a world could do wrong
