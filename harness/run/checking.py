@@ -107,12 +107,18 @@ def _drop_speed_unless_late(
     """Return the problems, without that of a higher speed unless the run fails after a missed time bound."""
     speed = [problem for problem in problems if problem.kind == "speed"][:1]
     others = [problem for problem in problems if problem.kind != "speed"]
-    is_late = any(problem.kind in _TIMED for problem in others) or any(
-        "speed" in _list_excuses(verdict) for verdict in verdicts
-    )
+    is_late = any(problem.kind in _TIMED for problem in others) or any(map(_may_lack_time, verdicts))
     if speed and is_late and decide_outcome(verdicts, others, safety_only)[0] not in store.KEPT:
         return [*speed, *others]
     return others
+
+
+def _may_lack_time(verdict: Verdict) -> bool:
+    """Return whether a slow machine can explain the verdict: a late result, or nodes that did not serve."""
+    if verdict.valid == "unknown":
+        kinds = {evidence.kind for evidence in verdict.evidence}
+        return verdict.outcome == "liveness" or "majority-unserved" in kinds
+    return "speed" in _list_excuses(verdict)
 
 
 def _list_excuses(verdict: Verdict) -> Sequence[str]:

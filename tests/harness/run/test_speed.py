@@ -17,12 +17,19 @@ from splitbrain.harness.run.speed import list_speed_problems
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_failure_signatures
 from splitbrain.harness.store.spec import Spec
-from splitbrain.harness.verdict import EXCUSED_BY, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 
 VALID = Verdict(checker="any", valid="valid", summary="Fine.")
 UNSAFE = Verdict(checker="safety", valid="invalid", summary="Lost.")
 STUCK = Verdict(checker="liveness", valid="invalid", outcome="liveness", summary="Stuck.")
 LATE = Verdict(checker="bound", valid="invalid", summary="Late.", details={EXCUSED_BY: ["crash", "crowded"]})
+UNSERVED = Verdict(
+    checker="faults",
+    valid="unknown",
+    outcome="test",
+    summary="Untested.",
+    evidence=[Evidence(summary="None succeeded.", kind="majority-unserved")],
+)
 
 
 @dataclass
@@ -48,6 +55,7 @@ def judge_at(speed: int, verdicts: list[Verdict], kinds: list[Any], safety_only:
         ([VALID], ["crash"], "crashed", "crashed", False),
         ([VALID], ["harness"], "unknown", "unknown", False),
         ([LATE], [], "invalid", "unknown", True),
+        ([UNSERVED], [], "unknown", "unknown", True),
         ([STUCK], [], "no liveness", "unknown", True),
         ([VALID], ["recovery"], "no liveness", "unknown", True),
         ([VALID], ["injection"], "injection failed", "injection failed", True),
