@@ -10,8 +10,9 @@ from typing import Any
 from splitbrain.harness.faults import timeline
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
-from splitbrain.harness.report.formatting import describe_fault_effect, format_nodes
+from splitbrain.harness.report.formatting import describe_fault_effect, format_nodes, format_seconds
 
+_LEADER_TARGETS = ("leader", "held-leader")
 _VARIANTS = ("condition", "change", "record", "step")
 """The fields of a fault's value that say which variant it was."""
 
@@ -49,46 +50,77 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
         for begun, completed in history.nemesis
         if completed is not None and timeline.is_fault_start(begun.f)
     }
-    faults = [*timeline.list_injected_faults(history), *timeline.find_kills_that_forced_elections(history)]
-    spans = [
-        _build_span(fault, *starts.get(fault.begin_ns, (fault.begin_ns, fault.end_ns)), nodes)
-        for fault in faults
+    stops = {begun.time: completed.value for begun, completed in history.nemesis if completed is not None}
+    spans = []
+    for fault in (
+        *timeline.list_injected_faults(history),
+        *timeline.find_kills_that_forced_elections(history),
+    ):
+        effects = fault.effects
         # An action that no node completed may have been interrupted by a fault.
-        if timeline.has_fault_taken_effect(fault.value) or (fault.effects.operator_action and fault.nodes)
-    ]
-    last = history.ops[-1].time / 1e9 if spans else 0.0
-    spans = [replace(span, end=math.inf) if span.end == last else span for span in spans]
+        if not (timeline.has_fault_taken_effect(fault.value) or (effects.operator_action and fault.nodes)):
+            continue
+        span = _build_span(fault, *starts.get(fault.begin_ns, (fault.begin_ns, fault.end_ns)), nodes)
+        if effects.restarts == "while it lasts":  # it may have ended other nodes than its targets
+            span = replace(span, nodes=span.nodes.union(_list_named_nodes(stops.get(fault.end_ns), "nodes")))
+        spans.append(replace(span, end=math.inf) if span.end == history.ops[-1].time / 1e9 else span)
     return sorted(spans, key=lambda span: span.begin)
 
 
 def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequence[str]) -> FaultSpan:
     value: Mapping[str, Any] = fault.value if isinstance(fault.value, Mapping) else {}
-    links = (timeline.parse_links(value, "cut") or timeline.parse_links(value, "links")) or frozenset()
-    named = [value.get(field) for field in ("fell", "lacked", "nodes", "clocks")]
-    hit = sorted(map(str, next((one for one in named if one and isinstance(one, list | dict)), ())))
+    links = timeline.parse_links(value, "cut") or timeline.parse_links(value, "links") or frozenset()
     ends = {node for link in links for node in link}
-    isolated = [node for node in ends if all(node in link for link in links)]
-    victims = hit or isolated
+    hit = _list_named_nodes(value, "fell", "lacked", "nodes", "clocks")
+    victims = hit or [node for node in ends if all(node in link for link in links)]
+    deposed = [value["leader"]] if isinstance(value.get("leader"), str) else []
     is_action = fault.effects.operator_action
     # An action is over when its start completes, unless it continues in the background.
     end_ns = completed_ns if is_action and not value.get("background") else fault.end_ns
-    variant = ", ".join(str(value[field]) for field in _VARIANTS if field in value)
-    name = f"{fault.kind} ({variant})" if variant else fault.kind
-    effect = describe_fault_effect(nodes, fault.value)
-    if fault.effects.cuts and effect.count(" | ") == 1:
-        text = f"{name} of {' from '.join(sorted(effect.split(' | '), key=len))}"
-    elif hit and not links and "clocks" not in value:
-        text = f"{name} {'on' if variant or is_action else 'of'} {format_nodes(hit)}"
-    else:
-        text = f"{fault.kind} fault ({effect})" if effect else f"{fault.kind} fault"
+    text, delay = _describe_fault(fault, value, hit, nodes), 0.0
+    if firings := _list_firings(value):
+        after, node, path = firings[0]
+        if value.get("absence") is None:  # otherwise it began with a kill
+            delay = after
+        text += f" (fired at {format_seconds(fault.begin_ns / 1e9 + after)} on {path} of {node})"
     return FaultSpan(
-        requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9,
-        begin=fault.begin_ns / 1e9,
+        requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9 + delay,
+        begin=fault.begin_ns / 1e9 + delay,
         end=end_ns / 1e9,
-        nodes=frozenset({*hit, *ends}),
+        nodes=frozenset({*hit, *ends, *deposed}),
         victim=victims[0] if len(victims) == 1 else None,
         text=text,
         is_action=is_action,
-        was_aimed_at_leader=value.get("target") == "leader" and "note" not in value,
+        was_aimed_at_leader=value.get("target") in _LEADER_TARGETS and "note" not in value,
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
     )
+
+
+def _list_named_nodes(value: Any, *fields: str) -> list[str]:
+    """Return the nodes in the first of the value's `fields` that has any."""
+    named = [value.get(field) for field in fields] if isinstance(value, Mapping) else []
+    return [*map(str, next((one for one in named if one and isinstance(one, list | dict)), ()))]
+
+
+def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str, str]]:
+    """Return (seconds after the start, node, file) for each system call at which the fault fired, in order."""
+    fired = value.get("fired")
+    return sorted(
+        (call["after"], node, str(call.get("path")))
+        for node, call in (fired.items() if isinstance(fired, Mapping) else ())
+        if isinstance(call, Mapping) and isinstance(call.get("after"), int | float)
+    )
+
+
+def _describe_fault(fault: Fault, value: Mapping[str, Any], hit: Sequence[str], nodes: Sequence[str]) -> str:
+    effects, effect = fault.effects, describe_fault_effect(nodes, fault.value)
+    if effects.cuts and effect.count(" | ") == 1:
+        return f"{fault.kind} of {' from '.join(sorted(effect.split(' | '), key=len))}"
+    if not hit or "clocks" in value:
+        return f"{fault.kind} fault ({effect})" if effect else f"{fault.kind} fault"
+    if effects.kills or effects.pauses:
+        held = " with incoming messages held" if value.get("held") else ""
+        return f"{fault.kind}{' cut' * effects.loses_unsynced} of {format_nodes(hit)}{held}"
+    name = fault.kind if effects.operator_action else f"{fault.kind} fault"
+    variant = ", ".join(str(value[field]) for field in _VARIANTS if field in value)
+    return f"{name}{f' ({variant})' if variant else ''} on {format_nodes(hit)}"

@@ -324,6 +324,10 @@ def _describe_traffic_shaping(shape: Mapping[str, Any]) -> str:
         parts.append(f"{shape['latency_ms']:g} ms slower")
     if shape.get("jitter_ms"):
         parts.append(f"{shape['jitter_ms']:g} ms of jitter")
+    if shape.get("held"):
+        parts.append("messages held, then released in a random order")
+    if shape.get("trickle_ms"):
+        parts.append(f"messages passed singly, about {shape['trickle_ms']:g} ms apart")
     if shape.get("rate_kbit"):
         parts.append(f"{shape['rate_kbit']:g} kbit/s")
     if parts and shape.get("protocol"):

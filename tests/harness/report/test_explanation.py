@@ -152,10 +152,29 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
     story.inject("gremlin", 3, 4, nodes=["n2"])
     story.read_stale_value(5, "n2")
     assert story.explain()[1:] == [
-        "The last fault before it on n2: gremlin of n2 from 3.000 s to 4.000 s, which ended 1.00 s earlier.",
+        "The last fault before it on n2: gremlin fault on n2 from 3.000 s to 4.000 s, which ended 1.00 s earlier.",
         "Operator action at the same time: maintenance (defragmentation) on n2 from 2.000 s to 3.500 s, "
         "which ended 1.50 s earlier.",
     ]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "text"),
+    [
+        ("pause", {"target": "held-leader", "nodes": ["n2"], "held": True},
+         "pause of n2 with incoming messages held (n2 was the leader)"),
+        ("network", {"links": [["n1", "n2"]], "held": True},
+         "network fault (messages held, then released in a random order on n1 → n2)"),
+        ("clock", {"clocks": {"n2": {"offset": 3.0, "rate": 1.0}}}, "clock fault (n2 +3 s)"),
+        ("crash-point", {"nodes": ["n1"], "leader": "n2", "record": "vote"}, "crash-point fault (vote) on n1"),
+    ],
+)  # fmt: skip
+def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(
+    story: Story, kind: str, value: dict[str, Any], text: str
+) -> None:
+    story.inject(kind, 3, 4, **value)
+    story.read_stale_value(5, "n2")
+    assert story.explain()[1].startswith(f"The last fault before it on n2: {text} from 3.000 s")
 
 
 def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(story: Story) -> None:
@@ -198,7 +217,7 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     crash = ProblemRecord(kind="crash", message="n2 ended on its own: exit status 1", at=3.25)
     assert story.explain(problems=[crash]) == [
         "First wrong event: At 3.250 s, n2 exited by itself.",
-        "The last fault before it on n2: power of n2 from 2.000 s to 3.000 s, which ended 250 ms earlier.",
+        "The last fault before it on n2: power cut of n2 from 2.000 s to 3.000 s, which ended 250 ms earlier.",
     ]
 
 
