@@ -44,6 +44,7 @@ class Anomaly(NamedTuple):
     kind: str
     text: str
     calls: tuple[Call, ...]
+    """The offending operation is the last."""
 
     @property
     def last_index(self) -> int:
@@ -53,12 +54,12 @@ class Anomaly(NamedTuple):
 
 def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
     """Convert the anomalies to evidence, keeping only the first anomaly of each kind. The order is
-    preserved. `details["affected"]` has the last event of every anomaly of that kind."""
+    preserved. `details["affected"]` has the offending operation of every anomaly of that kind."""
     first: dict[str, Anomaly] = {}
     affected: dict[str, set[int]] = {}
     for anomaly in anomalies:
         first.setdefault(anomaly.kind, anomaly)
-        affected.setdefault(anomaly.kind, set()).add(anomaly.last_index)
+        affected.setdefault(anomaly.kind, set()).add(anomaly.calls[-1].last_index)
     return [
         Evidence(
             kind=describe.slugify(kind),

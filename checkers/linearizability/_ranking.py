@@ -38,7 +38,8 @@ class ViolationCandidate:
 def rank_violations(
     history: History, found: Sequence[ViolationCandidate], count: int
 ) -> Sequence[ViolationCandidate]:
-    """Return the `count` most informative violations, best first."""
+    """Return the `count` most informative violations, best first. If that is more than one, it includes the
+    earliest."""
     if not count or len(found) <= 1:
         return found[:count]
     event = np.array([one.event for one in found])
@@ -50,7 +51,10 @@ def rank_violations(
         when[(at >= fault.begin_ns) & (at <= fault.end_ns)] = 0
     searched = np.array([one.over is None for one in found])
     order = np.lexsort((event, history.time[over] - at, searched, when))
-    return [found[place] for place in order[:count].tolist()]
+    chosen, earliest = order[:count].tolist(), int(event.argmin())
+    if count > 1 and earliest not in chosen:
+        chosen[-1] = earliest
+    return [found[place] for place in chosen]
 
 
 # Earlier names.

@@ -505,6 +505,7 @@ class _LinearizabilityCheck:
             one.evidence()
             for one in rank_violations(self.history, self.violations, self.checker.evidence_max)
         ]
+        offending = sorted(one.event for one in self.violations if one.event)  # 0 stands for an unknown one
         if self.violations:
             validities.append("invalid")
             of = f" on {len(self.violations)} of {keys} keys" if keys > 1 else ""
@@ -533,6 +534,7 @@ class _LinearizabilityCheck:
                 "operations": count,
                 "keys": keys,
                 "keys invalid": len(self.violations),
+                **({"offending operations": offending} if len(offending) > 1 else {}),
                 "keys undecided": self.undecided,
                 "keys by zones": keys - self.searched,
                 "keys by search": self.searched,

@@ -110,4 +110,4 @@ def name_broken_invariant(problem: ProblemRecord) -> str:
     """Return the headline for a violation that the simulator saw in a node, or "" for any other problem."""
     is_invariant = problem.kind == "violation" and " (seen on " in problem.message
     name = problem.message.partition(":")[0] if is_invariant else ""
-    return f"{name[:1].upper()}{name[1:]} was violated" if 0 < len(name) <= _INVARIANT_NAME_MAX else ""
+    return f"Broken invariant: {name}" if 0 < len(name) <= _INVARIANT_NAME_MAX else ""

@@ -11,8 +11,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import format_nodes, format_value
+from splitbrain.harness.verdict import Verdict
 
 _UPDATES = ("write", "cas", "add")
 
@@ -28,6 +31,15 @@ class Divergence:
     """Which nodes have which value."""
     write: tuple[Op, Op | None] | None
     """The invocation and completion of the write of the newest value among the copies, if it is known."""
+
+
+def parse_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
+    """Return the differences that a comparison of replicas recorded, or {} for any other verdict."""
+    try:
+        found = msgspec.convert(verdict.details.get("differences"), dict[str, dict[str, tuple[Any, Any]]])
+    except msgspec.ValidationError:
+        return {}
+    return {key: copies for key, copies in found.items() if copies}
 
 
 def find_first_divergence(
@@ -65,9 +77,9 @@ def _get_last_part(key: object) -> str:
 
 
 def _analyse_difference(key: str, copies: Mapping[str, Any], writes: _Writes) -> Divergence:
-    groups: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
+    groups: defaultdict[str, list[str]] = defaultdict(list)
     for node, (value, version) in copies.items():
-        groups[repr(value), version].append(node)
+        groups[repr((value, version))].append(node)
     largest, *others = sorted(groups.values(), key=len, reverse=True)
     has_largest = bool(others) and len(largest) > len(others[0])
     candidates = [

@@ -92,13 +92,19 @@ def build_explanations(run: Run, findings: Sequence[Finding], logs: Sequence[Log
     complete = [] if any(log.omitted for log in logs) else logs
     roles = RoleTimeline(run.steps or log_events.extract_protocol_events(complete, run.history), spans)
     narrator = _Narrator(run.history, spans, roles)
-    titles = ["First wrong event"]
+    titles = ["First anomaly" if run.results and run.results.outcome == "allowed" else "First wrong event"]
     if len(findings) > 1:
         titles = [
             f"{rank} ({one.headline})" for rank, one in zip((*titles, "Most serious"), findings, strict=True)
         ]
     first, *rest = (narrator.explain(finding, title) for finding, title in zip(findings, titles, strict=True))
-    return [first, *(replace(one, context=[s for s in one.context if s != _NO_FAULT]) for one in rest)]
+    return [first, *(_remove_repetitions(one, first) for one in rest)]
+
+
+def _remove_repetitions(explanation: Explanation, earlier: Explanation) -> Explanation:
+    if explanation.summary == earlier.summary:
+        explanation = replace(explanation, summary="", groups=[], omitted=0)
+    return replace(explanation, context=[one for one in explanation.context if one != _NO_FAULT])
 
 
 class _Narrator:
@@ -250,7 +256,7 @@ def _summarize_groups(finding: Finding, groups: Sequence[AffectedGroup]) -> str:
     for group in groups:
         by_node[group.node].append(group)
     total = len(finding.affected)
-    what = "lost writes were acknowledged" if finding.is_loss else "affected operations were answered"
+    what = finding.affected_phrase
     period = (
         f"between {format_seconds(min(one.first for one in groups))} "
         f"and {format_seconds(max(one.last for one in groups))}"

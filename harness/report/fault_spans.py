@@ -103,7 +103,7 @@ def _list_named_nodes(value: Any, *fields: str) -> list[str]:
 
 
 def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str, str]]:
-    """Return (seconds after the start, node, file) for each system call at which the fault fired, in order."""
+    """Return (seconds after the start, node, file) for each system call at which the fault fired."""
     fired = value.get("fired")
     return sorted(
         (call["after"], node, str(call.get("path")))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.anomalies import NamedAnomaly, name_broken_invariant, rank_anomalies
-from splitbrain.harness.report.divergence import Divergence, find_first_divergence
+from splitbrain.harness.report.divergence import Divergence, find_first_divergence, parse_differences
 from splitbrain.harness.report.formatting import format_nodes, format_operation, format_seconds
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
@@ -30,6 +30,7 @@ class Finding:
     """For damage that showed only later, the times between which it happened."""
     affected: tuple[Op, ...] = ()
     """The completions of all operations that the failure hit, if the checker lists them."""
+    affected_phrase: str = "affected operations were answered"
     is_loss: bool = False
     reason: str = ""
     """The checker's account of why the event is wrong, if `text` does not say it."""
@@ -84,7 +85,7 @@ def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Itera
     evidence, headline = anomaly.evidence, anomaly.headline or f"A violation of {anomaly.verdict.checker}"
     if evidence is None:
         return
-    if isinstance(differences := anomaly.verdict.details.get("differences"), dict):
+    if differences := parse_differences(anomaly.verdict):
         if evidence is anomaly.verdict.evidence[0] and (
             divergence := find_first_divergence(operations.history, differences)
         ):
@@ -104,15 +105,17 @@ def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Itera
         (affected or operations.list_events(evidence.accused) or events[-1:])[0]
     )
     event = ended or begun
-    client = (
-        f"{event.node} answered" if event.node and event.type == "ok" else f"{event.node or 'a client'} ran"
-    )
-    text = (
-        f"At {format_seconds(event.time / 1e9)}, {client} {operations.describe(event)} "
-        f"(process {event.process}, begun at {format_seconds(begun.time / 1e9)})."
-    )
+    process = f"(process {event.process}, begun at {format_seconds(begun.time / 1e9)})"
+    node, operation = event.node or "the system", operations.describe(event)
+    did = f"{node} answered {operation}" if event.type == "ok" else f"{operation} had not succeeded on {node}"
+    text = f"At {format_seconds(event.time / 1e9)}, {did} {process}."
     reason = evidence.summary if event.index in evidence.operations else ""
-    yield Finding(headline, event.time / 1e9, _list_nodes(event), text, affected=affected, reason=reason)
+    finding = Finding(headline, event.time / 1e9, _list_nodes(event), text, affected=affected, reason=reason)
+    if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
+        ends = sorted((operations.find_operation(op)[1] or op for op in per_key), key=lambda op: op.index)
+        phrase = "violations (of any kind, one counted per key) were in answers"
+        finding = replace(finding, affected=tuple(ends), affected_phrase=phrase)
+    yield finding
 
 
 def _locate_loss(
@@ -130,7 +133,16 @@ def _locate_loss(
     text += f"It was still read {_describe_place(seen[0])}, and" if seen else "It"
     text += f" was missing {_describe_place(missed)}."
     window = (max(op.time for op in (write, *seen)) / 1e9, missed.time / 1e9)
-    return Finding(headline, at, _list_nodes(write), text, window, affected, is_loss=True)
+    return Finding(
+        headline,
+        at,
+        _list_nodes(write),
+        text,
+        window,
+        affected,
+        "lost writes were acknowledged",
+        is_loss=True,
+    )
 
 
 def _locate_divergence(

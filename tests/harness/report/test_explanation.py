@@ -13,7 +13,7 @@ from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import COMPARE, History
-from splitbrain.harness.report import formatting, run_files
+from splitbrain.harness.report import formatting, run_files, run_logs
 from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
 from splitbrain.harness.run.checking import judge
@@ -140,6 +140,19 @@ def test_a_fault_on_another_node_is_not_attributed_to_this_one(story: Story) -> 
     ]
 
 
+def test_the_first_of_many_violations_is_found_although_worse_ones_fill_the_evidence(story: Story) -> None:
+    story.inject("pause", 3, 20, nodes=["n3"])
+    for key, at in enumerate([2, *range(10, 17)]):
+        story.call(0.1, "n1", "write", 1, key=key)
+        story.call(0.2, "n1", "write", 2, key=key)
+        story.call(0.3, "n1", "read", None, 2, key=key)
+        story.call(at, "n2" if key else "n1", "read", None, 1, key=key)
+    first, *_, last = story.explain()
+    assert first.startswith("First wrong event: At 2.000 s, n1 answered")
+    assert last.startswith("The 8 violations")
+    assert last.endswith("between 2.000 s and 16.000 s: 7 by n2, 1 by n1.")
+
+
 def test_a_fault_that_was_being_injected_is_not_denied(story: Story) -> None:
     story.inject("pause", 5.0005, 6, nodes=["n2"])
     story.read_stale_value(5, "n2")
@@ -152,7 +165,8 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
     story.inject("gremlin", 3, 4, nodes=["n2"])
     story.read_stale_value(5, "n2")
     assert story.explain()[1:] == [
-        "The last fault before it on n2: gremlin fault on n2 from 3.000 s to 4.000 s, which ended 1.00 s earlier.",
+        "The last fault before it on n2: gremlin fault on n2 from 3.000 s to 4.000 s, "
+        "which ended 1.00 s earlier.",
         "Operator action at the same time: maintenance (defragmentation) on n2 from 2.000 s to 3.500 s, "
         "which ended 1.50 s earlier.",
     ]
@@ -166,7 +180,8 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
         ("network", {"links": [["n1", "n2"]], "held": True},
          "network fault (messages held, then released in a random order on n1 → n2)"),
         ("clock", {"clocks": {"n2": {"offset": 3.0, "rate": 1.0}}}, "clock fault (n2 +3 s)"),
-        ("crash-point", {"nodes": ["n1"], "leader": "n2", "record": "vote"}, "crash-point fault (vote) on n1"),
+        ("crash-point", {"nodes": ["n1"], "leader": "n2", "record": "vote"},
+         "crash-point fault (vote) on n1"),
     ],
 )  # fmt: skip
 def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(
@@ -217,8 +232,22 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     crash = ProblemRecord(kind="crash", message="n2 ended on its own: exit status 1", at=3.25)
     assert story.explain(problems=[crash]) == [
         "First wrong event: At 3.250 s, n2 exited by itself.",
-        "The last fault before it on n2: power cut of n2 from 2.000 s to 3.000 s, which ended 250 ms earlier.",
+        "The last fault before it on n2: power cut of n2 from 2.000 s to 3.000 s, "
+        "which ended 250 ms earlier.",
     ]
+
+
+def test_a_simulated_run_has_its_logs_aligned_by_its_trace(story: Story) -> None:
+    story.run.logs["n1"] = (
+        "2020-01-01T00:00:07.000Z [INFO] agent.raft: entering leader state: term 2\n"
+        "2020-01-01T01:00:10.000Z [INFO] under a clock fault\n"
+    )
+    story.inject("clock", 3, 6, clocks={"n1": {"offset": 3600.0, "rate": 1.0}})
+    story.read_stale_value(5, "n2")
+    story.explain()
+    protocol_trace.write(story.directory, [{"node": "n1", "at": 1.5, "role": "leader", "term": 2}], began=0.0)
+    (log,) = run_logs.read_logs(run_files.load(story.directory), None)
+    assert log.times == [1.5, 4.5]
 
 
 def test_faults_between_two_events_of_a_diagram_are_drawn_in_their_order() -> None:
