@@ -181,8 +181,9 @@ def _locate_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
         text = f"At {format_seconds(problem.at)}, {node} exited by itself."
         yield Finding("An agent crashed", problem.at, (node,), text)
     elif problem.kind == "violation" and (seen := re.search(r" \(seen on (\S+)\)", problem.message)):
-        text = f"At {format_seconds(end)}, {seen[1]} broke an invariant."
-        yield Finding(name_broken_invariant(problem) or "A broken invariant", end, (seen[1],), text)
+        node = (re.findall(r"\bn\d+\b", problem.message) or [seen[1]])[0]  # the message's subject
+        text = f"At {format_seconds(end)}, an invariant about {node} was found broken."
+        yield Finding(name_broken_invariant(problem) or "A broken invariant", end, (node,), text)
 
 
 def _list_nodes(event: Op) -> tuple[str, ...]:

@@ -237,6 +237,15 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     ]
 
 
+def test_a_broken_invariant_is_the_headline_and_is_located_at_its_subject(story: Story) -> None:
+    story.call(1, "n1", "write", 1, key="r1")
+    message = "Leader Completeness: n3 leads without an entry of n2 (seen on n1)"
+    first, _ = story.explain(problems=[ProblemRecord(kind="violation", message=message)])
+    assert first == "First wrong event: At 1.000 s, an invariant about n3 was found broken."
+    results = run_files.load(story.directory).results
+    assert formatting.build_headline(results)[0] == "Broken invariant: Leader Completeness"
+
+
 def test_a_simulated_run_has_its_logs_aligned_by_its_trace(story: Story) -> None:
     story.run.logs["n1"] = (
         "2020-01-01T00:00:07.000Z [INFO] agent.raft: entering leader state: term 2\n"
