@@ -15,6 +15,8 @@ completion records exactly what was done:
 | `stop-power`        | `None`                        | `{"nodes": [...]}`: restarted                     |
 | `start-crash-point` | `["all", "written", "vote"]`  | `{"nodes": [...], "step": ..., "record": ..., ...}` |
 | `stop-crash-point`  | `None`                        | `{"nodes": [...], "fell": [...]}`: restarted      |
+| `start-syscall`, `-syscall-error` | `["one", "kill", "running"]` | `{"nodes": [...], "call": ..., ...}` |
+| their stops         | `None`                        | `{"nodes": [...], "fired": {...}, "missed": [...]}` |
 | `start-network`     | `{"links": "all", "lost": 0.1}` | `{"links": [...], "lost": 0.1, ...}`            |
 | `start-clock`       | `"one"`, `["all", "drift"]`   | `{"clocks": {"n1": {"offset": ..., "rate": ...}}}` |
 | `check-offsets`     | `None`                        | `{"offsets": {"n1": seconds, ...}}`: as measured  |
@@ -31,6 +33,7 @@ Completions can have further fields:
 
     leaders      in a stop: [seconds since the run began, node or None] for each change of leader
     fell         the nodes that reached a crash point
+    fired        by node, the system call at which its fault fired (`worlds.SyscallFaultCluster`)
     lacked       the nodes that hit a limit of memory or descriptors
     unwritten    the nodes of a disk fault that have never written to their disks
     restarted    the nodes that were started since the last completion

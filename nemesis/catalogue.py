@@ -16,6 +16,7 @@ from splitbrain.nemesis.partition import build_partition_package
 from splitbrain.nemesis.pause import build_pause_package
 from splitbrain.nemesis.power import build_power_package
 from splitbrain.nemesis.resources import descriptors, memory, processor
+from splitbrain.nemesis.syscall import build_syscall_error_package, build_syscall_package
 from splitbrain.nemesis.upgrade import build_upgrade_package
 
 
@@ -28,6 +29,7 @@ def registry() -> Mapping[str, Factory]:
         "disk": build_slow_disk_package,
         "processor": processor,
         "pause": build_pause_package,
+        "syscall": build_syscall_package,
         "crash-point": build_crash_point_package,
         "power": build_power_package,
         "kill": build_kill_package,
@@ -43,4 +45,9 @@ def list_unsurvivable_fault_factories() -> Mapping[str, Factory]:
 
     `--nemesis=all` does not include them.
     """
-    return {"broken-disk": build_broken_disk_package, "memory": memory, "descriptors": descriptors}
+    return {
+        "broken-disk": build_broken_disk_package,
+        "memory": memory,
+        "descriptors": descriptors,
+        "syscall-error": build_syscall_error_package,
+    }

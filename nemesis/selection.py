@@ -64,6 +64,8 @@ def build_package(
     targets = dict.fromkeys(asked, ()) if everything else _parse_targets(names, wanted, known)
     if {"disk", "broken-disk"} <= set(targets):
         raise NemesisError("disk and broken-disk are the same disks: name one of them")
+    if {"syscall", "syscall-error"} <= set(targets):
+        raise NemesisError("syscall and syscall-error wait for the same calls: name one of them")
     chosen: list[Package] = []
     skipped: dict[str, str] = {}
     in_part: dict[str, str] = {}

@@ -24,7 +24,7 @@ CHANCE = 0.45
 """The probability that a kind of fault is included."""
 BEYOND = 1 / 8
 """The share of seeds that go beyond what a system promises to survive."""
-LATER = ("membership", "maintenance")
+LATER = ("membership", "maintenance", "syscall")
 """The kinds that have random streams of their own, so that they do not change a seed's other draws."""
 CORE = 1 / 3
 """The share of the seeds without broken disks in which a majority has to recover alone."""
@@ -67,7 +67,8 @@ def build_swarm_package(
         drawn.append("disk")
     packages: list[Package] = []
     for name, factory in factories.items():
-        own = replace(timing, period=random.choice(PERIODS))
+        stream = Random(f"{seed}/swarm/{name}/period") if name == "syscall" else random
+        own = replace(timing, period=stream.choice(PERIODS))
         package = build_seeded_package(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
             packages.append(package)

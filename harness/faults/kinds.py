@@ -90,6 +90,9 @@ BROKEN_DISK = FaultKind(
     damages_disk=True,
     depends_on_host=True,
 )
+SYSCALL = FaultKind("syscall", restarts="while it lasts", stop_starts="named", depends_on_host=True)
+HELD_SYSCALL = replace(SYSCALL, restarts="never")
+SYSCALL_ERROR = replace(SYSCALL, name="syscall-error", safety_only=True, damages_disk=True)
 PROCESSOR = FaultKind("processor", stop_starts="named", depends_on_host=True)
 MEMORY = replace(PROCESSOR, name="memory", restarts="while it lasts", safety_only=True)
 DESCRIPTORS = replace(MEMORY, name="descriptors")
@@ -102,7 +105,7 @@ KINDS: Mapping[str, FaultKind] = {
         kind.name: kind
         for kind in (
             *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
-            *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE),
+            *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE, SYSCALL, SYSCALL_ERROR),
         )
     },
     "broken-disk": BROKEN_DISK,
@@ -114,8 +117,8 @@ def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     """Return the `FaultKind` for a name such as "partition".
 
     An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow, stalled
-    and broken disks have the same name in a history. To tell them apart, pass the `value` with which the
-    start operation completed.
+    and broken disks have the same name in a history, and so have holds and kills at system calls. To tell
+    them apart, pass the `value` with which the start operation completed.
     """
     kind = KINDS.get(name)
     if kind is None:
@@ -123,4 +126,6 @@ def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     if kind is DISK and value is not None:
         condition = value.get("condition") if isinstance(value, Mapping) else None
         return DISK if condition == "slow" else STALLED_DISK if condition == "stalled" else BROKEN_DISK
+    if kind is SYSCALL and isinstance(value, Mapping) and value.get("action") == "hold":
+        return HELD_SYSCALL if value.get("absence") is None else SYSCALL
     return kind

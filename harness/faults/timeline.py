@@ -27,9 +27,9 @@ from splitbrain.harness.history import COMPARE, History, Op
 Link = tuple[str, str]
 """A directed link, as (sender, receiver)."""
 
-STOP_FIELDS = ("fell", "lacked", "done", "refused")
-"""Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit, or
-completed or refused an operator's action."""
+STOP_FIELDS = ("fell", "lacked", "done", "refused", "fired")
+"""Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit,
+completed or refused an operator's action, or made the system call that the fault waited for."""
 
 PLANNED = "planned"
 """The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
@@ -226,10 +226,13 @@ def has_fault_taken_effect(value: Any) -> bool:
     For example, a fault has no effect if its target was already down, had no data to damage, or had no
     connection to reset. A disk fault has no effect on a node that never wrote to its disk. A resource limit
     has an effect only if a node hit the limit. A crash point has an effect only if a node reached it, or if
-    the leader was killed to cause an election.
+    the leader was killed to cause an election. Likewise, a fault at a system call has an effect only if it
+    fired, or if its nodes were first killed for an `absence`.
     """
     if not isinstance(value, Mapping):
         return True
+    if "fired" in value:
+        return bool(value["fired"] or (value.get("absence") is not None and value.get("nodes")))
     for field in ("lacked", "done"):
         if field in value:
             return bool(value[field])

@@ -15,6 +15,7 @@ import msgspec
 from splitbrain.harness.faults import kinds
 from splitbrain.harness.faults.timeline import FAULTS as FAULTS
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
+from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS, Action, Call
 from splitbrain.harness.worlds.shapes import NEEDS
 
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
@@ -36,6 +37,20 @@ class _CrashPointValue(_NodeListValue):
     heirless: bool = False
     leader: str | None = None
     absence: Seconds | None = None
+
+
+class SyscallValue(_NodeListValue):
+    """A fault at a system call. The first fields are those of `worlds.file_calls.SyscallFault`."""
+
+    call: Call
+    file: Annotated[str, msgspec.Meta(min_length=1, max_length=4096)]
+    ordinal: Annotated[int, msgspec.Meta(ge=1)]
+    action: Action
+    hold: Annotated[float, msgspec.Meta(ge=0, le=86_400)] = 0.0
+    boot: Seconds = 0.0
+    """How long a node stays down after the fault has ended its process."""
+    absence: Seconds | None = None
+    """If set, the nodes are first killed, and start again after so long with the fault armed."""
 
 
 class FlapAndResetIntervals(msgspec.Struct):
@@ -76,6 +91,8 @@ _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
     kinds.CLOCK.start: _ClockSkewValue,
     kinds.DISK.start: _DiskFaultValue,
     kinds.CRASH_POINT.start: _CrashPointValue,
+    kinds.SYSCALL.start: SyscallValue,
+    kinds.SYSCALL_ERROR.start: SyscallValue,
     kinds.MEMBERSHIP.start: _MembershipChangeValue,
     kinds.MAINTENANCE.start: _MaintenanceValue,
 }
@@ -128,6 +145,13 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
             return "a leader that is killed needs its `absence`, in seconds"
         case _CrashPointValue() if order.leader is not None:
             return _find_unknown_node([*order.nodes, order.leader], nodes)
+        case SyscallValue() if (order.action in ERROR_ACTIONS) != (f == kinds.SYSCALL_ERROR.start):
+            right = kinds.SYSCALL_ERROR if order.action in ERROR_ACTIONS else kinds.SYSCALL
+            return f"the action {order.action} belongs to {right.start}"
+        case SyscallValue() if order.file.startswith("/"):
+            return f"the file {order.file!r} must be relative to the node's data directory"
+        case SyscallValue() if order.action.startswith("hold") and not order.hold:
+            return f"the action {order.action} needs its `hold`, in seconds"
         case _NodeListValue():
             return _find_unknown_node(order.nodes, nodes)
     raise AssertionError(order)

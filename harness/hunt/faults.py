@@ -13,6 +13,7 @@ from splitbrain.harness.faults.kinds import (
     NETWORK,
     PAUSE,
     POWER,
+    SYSCALL,
     UPGRADE,
     get_fault_kind,
 )
@@ -24,6 +25,7 @@ from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
 from splitbrain.nemesis.pause import HELD
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
+from splitbrain.nemesis.syscall import CATCH_UP, RECOVERY, RUNNING
 
 # These times are in units of `System.fault_seconds`, which is ample for one failover.
 _BRIEF = (0.02, 0.05, 0.1)
@@ -39,6 +41,8 @@ _DELAYS_SECONDS = (0.0, 0.003, 0.02, 0.1, 0.5)
 """The longest delay from a moment to its fault. Some work takes a millisecond, and some a second."""
 _KIND_COUNTS = (1, 2, 2, 2, 3, 3, 3, 4)
 _CHANGES = ("", "", ":replace", ":replace", ":restart", ":hand-over")
+_SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename"))
+"""The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
 _MAINTENANCE_CHANCE = 1 / 2
 _OPERATIONS_MAX = 3
 _COMPANION_CHANCE = 1 / 2
@@ -85,6 +89,8 @@ def draw_faults(
         draw.draw_disk_stalls: 3,
         draw.draw_pauses_with_held_messages: 4,
         draw.draw_held_links: 3,
+        draw.draw_syscall_faults: 5 if has_peers else 12,
+        draw.draw_syscall_fault_after_operator_action: 3,
         draw.draw_fault_after_log_event: 2,
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
@@ -185,6 +191,28 @@ class _FaultSampler:
         if MEMBERSHIP.name in self._kinds and self._random.random() < _COMPANION_CHANCE:
             names.append(self._add_random_target(MEMBERSHIP.name))
         return self.draw_timing_for_faults(names, _BRIEF[1:] + _LONG)
+
+    def draw_syscall_faults(self) -> TrialFaults | None:
+        """Draw holds and kills at the file calls of nodes that run, recover or catch up."""
+        if SYSCALL.name not in self._kinds:
+            return None
+        phase = self._random.choice([RUNNING, RUNNING, RECOVERY, *[CATCH_UP] * 2 * self._has_peers])
+        parts = [phase, *self._random.choice(_SYSCALL_PARTS), *["one"] * (phase == CATCH_UP)]
+        names = [*(f"{SYSCALL.name}:{part}" for part in parts), *self._draw_maintenance_operations()]
+        if phase == CATCH_UP:  # the node is down for half of the time
+            return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[:3])
+        faults = self.draw_timing_for_faults(names, _LONG[:2], _QUIET[:3])
+        return replace(faults, needs_loss_detection=phase == RUNNING)
+
+    def draw_syscall_fault_after_operator_action(self) -> TrialFaults | None:
+        """Draw a fault at a file call of a node that has just begun a maintenance operation."""
+        if SYSCALL.name not in self._kinds or not self._maintenance:
+            return None
+        action = self._experience.draw_underused_choice(dict.fromkeys(self._maintenance, 1.0), self._random)
+        names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, *self._random.choice(_SYSCALL_PARTS))]
+        line = self._space.moments.get(action.partition(":")[2])
+        moment = LOG + line if line and not self._experience.is_never_logged(line) else ACTION
+        return replace(self.draw_timing_for_faults([*names, action], _LONG[:2], _QUIET[2:-1]), moment=moment)
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership

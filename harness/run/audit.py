@@ -25,7 +25,7 @@ from typing import Any
 from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import KINDS, NETWORK, FaultKind, get_fault_kind
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
-from splitbrain.harness.worlds import AuditableCluster, Cluster, InjectionError, Link
+from splitbrain.harness.worlds import AuditableCluster, Cluster, InjectionError, Link, SyscallFaultCluster
 
 LINKS_MAX = 210
 """The maximum number of links to probe: all links of 15 nodes. A larger cluster is sampled, because more
@@ -111,6 +111,8 @@ class FaultVerifier:
             has_run = cluster.running(node) or any(
                 one.node == node and not one.expected for one in cluster.exits
             )
+            # A fault at a system call may kill a process as soon as it has started.
+            has_run |= isinstance(cluster, SyscallFaultCluster) and cluster.has_syscall_fault(node)
             if kind.stop_starts == "all" and not starts and not has_run:
                 raise InjectionError(f"{node} is recorded as started, but it does not run")
             if kind.pauses and self._probed is not None:

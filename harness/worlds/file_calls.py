@@ -18,6 +18,8 @@ Action = Literal["hold", "hold-kill", "kill", "EIO", "ENOSPC"]
 - "EIO", "ENOSPC": the call is not made, and returns that error.
 """
 
+ERROR_ACTIONS = ("EIO", "ENOSPC")
+
 CAPABILITY_BY_CALL: dict[Call, str] = {"write": "write trap", "sync": "sync trap", "rename": "rename trap"}
 SYSCALL_CAPABILITIES = frozenset(CAPABILITY_BY_CALL.values())
 

@@ -16,9 +16,11 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.memory import MemoryCluster
 
-ALL = frozenset(CAPABILITIES)
+ALL = frozenset(CAPABILITIES) - SYSCALL_CAPABILITIES
+"""The capabilities that clusters without real processes can stand in for."""
 NODES = ("n1", "n2", "n3", "n4", "n5")
 
 

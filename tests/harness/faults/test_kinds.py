@@ -49,7 +49,8 @@ def verdict_on_going_back(between):
 
 
 RESTARTING = {
-    *("kill", "power", "crash-point", "broken-disk", "membership", "upgrade", "memory", "descriptors")
+    *("kill", "power", "crash-point", "broken-disk", "membership", "upgrade", "memory", "descriptors"),
+    *("syscall", "syscall-error"),
 }
 
 

@@ -233,6 +233,20 @@ def test_messages_are_held_only_where_the_world_can_hold_them():
     }
 
 
+def test_faults_at_system_calls_aim_at_every_phase_and_at_maintenance():
+    def draw_syscall_faults(space):
+        options = parse_options([], "hunt")
+        draws = [draw_faults(space, options, 3, TrialStatistics(), Random(seed)) for seed in range(200)]
+        return [one for one in draws if "syscall" in one.nemesis]
+
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    assert not draw_syscall_faults(space)
+    drawn = draw_syscall_faults(replace_field(space, kinds={3: [*space.kinds[3], "syscall"]}))
+    names = {name for one in drawn for name in one.names}
+    assert names >= {"syscall:running", "syscall:recovery", "syscall:catch-up", "syscall:write"}
+    assert any(one.moment and "maintenance" in one.nemesis for one in drawn)
+
+
 def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
     declare(leader=System.leader)
     space = build_trial_space([*OWN, "--workload=set"])

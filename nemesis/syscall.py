@@ -1,0 +1,307 @@
+"""`syscall` holds or kills at one write, sync or rename of a file. `syscall-error` makes that call fail.
+
+The nemesis knows nothing about the system. It draws among the pairs of a call and a class of files that the
+nodes have really made. Each pair is equally likely, however rare it is, until its faults miss.
+
+A fault has one of three phases:
+
+    running     it is armed on the running node
+    recovery    the node is killed and starts again at once, so the fault hits while it reads its disk
+    catch-up    the same after a longer absence, so the fault hits while the node fetches what it has missed
+
+A node that a fault has killed restarts a moment later. By default, each fault of the usual schedule is
+replaced by several short ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import product
+from random import Random
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
+from splitbrain.harness.faults.values import SyscallValue
+from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.worlds import (
+    Exit,
+    InjectionError,
+    SetupError,
+    SyscallFaultCluster,
+    make_unsupported_error,
+)
+from splitbrain.harness.worlds.file_calls import (
+    ANY_FILE,
+    CAPABILITY_BY_CALL,
+    ERROR_ACTIONS,
+    Call,
+    FileCallCount,
+    SyscallFault,
+)
+from splitbrain.nemesis import targets
+from splitbrain.nemesis.crash_point import BOOT_SECONDS
+from splitbrain.nemesis.kill import restart_nodes
+from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+
+RUNNING, RECOVERY, CATCH_UP = PHASES = ("running", "recovery", "catch-up")
+
+ACTIONS = ("hold-kill", "hold-kill", "hold-kill", "kill", "hold")
+"""The actions of `syscall`, in proportion. A hold before a kill exposes what other threads do too early."""
+
+_HOLD_SECONDS = {"hold-kill": (0.005, 0.02, 0.05, 0.2), "hold": (0.02, 0.2, 1.0, 3.0)}
+_ORDINAL_MAX = 100
+_SHORT_FAULT_SECONDS = 1.5
+"""The least length of the faults into which a long one is split."""
+
+
+class SyscallNemesis:
+    """The nemesis for faults at system calls. Each run needs its own instance.
+
+    The value of a start is [target, action, phase], or a `harness.faults.values.SyscallValue`.
+    """
+
+    def __init__(self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float) -> None:
+        """Draw among `calls`. Before a fault in its catch-up, a node is down for `catch_up_seconds`."""
+        self.fs = frozenset({kind.start, kind.stop})
+        self._kind = kind
+        self._calls = calls
+        self._catch_up_seconds = catch_up_seconds
+        self._plans: dict[str, SyscallValue] = {}
+        """The active fault of each node."""
+        self._down_after_fault: set[str] = set()
+        """The nodes with an active fault that has already caused an exit."""
+        self._ever_hit: set[str] = set()
+        self._at_first_startup: Counter[tuple[Call, str]] | None = None
+        """The start-up calls before the first fault. Many only create files, and a restart lacks them."""
+        self._misses: Counter[tuple[Call, str, bool]] = Counter()
+        """The misses in a row of each call and file, with and without a restart."""
+        self._restarts: dict[asyncio.Task[None], bool] = {}
+        """Each pending restart, and whether it has begun."""
+        self._restart_error: str | None = None
+        self._is_subscribed = False
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        cluster = environment.cluster
+        if not isinstance(cluster, SyscallFaultCluster):
+            raise make_unsupported_error(cluster, *(CAPABILITY_BY_CALL[call] for call in self._calls))
+        if operation.f == self._kind.stop:
+            return await self._stop_faults(environment, cluster)
+        if not self._is_subscribed:
+            self._is_subscribed = True
+            environment.cluster.on_exit(lambda exit_: self._handle_exit(environment, cluster, exit_))
+        given = operation.value
+        target = given if isinstance(given, Mapping) else given[0]
+        nodes, note = await targets.choose_nodes(environment, target)
+        if isinstance(given, Mapping):
+            plan = msgspec.convert({**given, "nodes": nodes}, SyscallValue)
+        else:
+            surveys = await asyncio.gather(*map(cluster.count_file_calls, environment.cluster.nodes))
+            counts = [count for survey in surveys for count in survey]
+            plan = self._draw_plan(environment, nodes, given[1], given[2] if counts else RUNNING, counts)
+            if not counts and "write" in self._calls:
+                note["unwritten"] = nodes
+        await asyncio.gather(*(self._arm_fault(environment, cluster, node, plan) for node in nodes))
+        return {
+            "target": targets.get_target_name(target),
+            **{name: value for name, value in msgspec.structs.asdict(plan).items() if value is not None},
+            "step": _describe_plan(plan),
+            **note,
+        }
+
+    def _draw_plan(
+        self,
+        environment: Environment,
+        nodes: list[str],
+        action: Any,
+        phase: str,
+        counts: Sequence[FileCallCount],
+    ) -> SyscallValue:
+        """Draw a fault's call, file, ordinal and times. `counts` has the calls of all nodes so far."""
+        random, cluster = environment.random, environment.cluster
+        totals = self._count_calls_in_phase(counts, phase)
+        seen = sorted(pair for pair in totals if pair[0] in self._calls)
+        # A call that no node has made yet, such as the rename of a first snapshot, gets its share too.
+        unseen = [(call, ANY_FILE) for call in self._calls if all(call != other for other, _ in seen)]
+        pairs = [*seen, *unseen]
+        weights = [1 / (1 + self._misses[call, file, phase != RUNNING]) for call, file in pairs]
+        [(call, file)] = random.choices(pairs, weights)
+        # The node must be likely to make so many calls while the fault lasts.
+        processes = len(cluster.exits) + (0 if phase == RECOVERY else len(cluster.nodes))
+        per_process = totals[call, file] / max(1, processes)
+        ordinal_max = min(_ORDINAL_MAX, per_process if phase == RECOVERY else math.sqrt(per_process))
+        absence = {RECOVERY: BOOT_SECONDS[0], CATCH_UP: self._catch_up_seconds}
+        return SyscallValue(
+            nodes=nodes,
+            call=call,
+            file=file,
+            ordinal=int((1 + int(ordinal_max)) ** random.random()),
+            action=action,
+            hold=random.choice(_HOLD_SECONDS.get(action, (0.0,))),
+            boot=round(random.uniform(*BOOT_SECONDS), 3),
+            absence=absence.get(phase),
+        )
+
+    def _count_calls_in_phase(self, counts: Sequence[FileCallCount], phase: str) -> Counter[tuple[Call, str]]:
+        """Return how often all nodes together have made each call on each file in `phase`."""
+        at_startup: Counter[tuple[Call, str]] = Counter()
+        later: Counter[tuple[Call, str]] = Counter()
+        for count in counts:
+            at_startup[count.call, count.file] += count.at_startup
+            later[count.call, count.file] += count.later
+        if self._at_first_startup is None:
+            self._at_first_startup = at_startup
+        at_restarts = at_startup - self._at_first_startup
+        return {RUNNING: +later, RECOVERY: at_restarts, CATCH_UP: at_restarts + later}[phase]
+
+    async def _arm_fault(
+        self, environment: Environment, cluster: SyscallFaultCluster, node: str, plan: SyscallValue
+    ) -> None:
+        if plan.absence is not None:
+            await environment.cluster.kill(node)
+        self._plans[node] = plan
+        self._ever_hit.add(node)
+        self._down_after_fault.discard(node)
+        fault = SyscallFault(plan.call, plan.file, plan.ordinal, plan.action, plan.hold)
+        await cluster.arm_syscall_fault(node, fault)
+        if plan.absence is not None:
+            self._schedule_restart(environment, cluster, node, plan.absence)
+
+    def _handle_exit(self, environment: Environment, cluster: SyscallFaultCluster, exit_: Exit) -> None:
+        """Restart a node that its fault has ended, but only once: after an error it may never start again."""
+        node, is_caused = exit_.node, exit_.expected or self._kind.safety_only
+        if is_caused and node in self._plans and node not in self._down_after_fault:
+            self._down_after_fault.add(node)
+            self._schedule_restart(environment, cluster, node, self._plans[node].boot)
+
+    def _schedule_restart(
+        self, environment: Environment, cluster: SyscallFaultCluster, node: str, delay: float
+    ) -> None:
+        async def restart_after_delay() -> None:
+            await asyncio.sleep(delay)
+            # If another fault has killed the node meanwhile, that fault decides when it returns.
+            if cluster.has_syscall_fault(node) and node not in environment.taken:
+                self._restarts[task] = True
+                await environment.start(node)
+
+        def record_result(task: asyncio.Task[None]) -> None:
+            del self._restarts[task]
+            if not task.cancelled() and (error := task.exception()) is not None:
+                why = str(error) if isinstance(error, SetupError) else describe_exception(error)
+                self._restart_error = f"{node} did not restart after its fault at a system call: {why}"
+
+        task = asyncio.get_running_loop().create_task(restart_after_delay())
+        self._restarts[task] = False
+        task.add_done_callback(record_result)
+
+    async def _stop_faults(self, environment: Environment, cluster: SyscallFaultCluster) -> dict[str, Any]:
+        """Disarm all faults, and restart the nodes that they have left down.
+
+        Return the fields for the history: those `nodes`, what each fault did that `fired`, and the nodes
+        whose fault `missed`. Raises InjectionError if an earlier restart failed.
+        """
+        plans, self._plans = self._plans, {}
+        for task, has_begun in self._restarts.items():
+            if not has_begun:  # a cancelled start would obstruct the next one
+                task.cancel()
+        if self._restarts:
+            await asyncio.wait(self._restarts)
+        if self._restart_error is not None:
+            raise InjectionError(self._restart_error)
+        own = {node for node in plans if cluster.has_syscall_fault(node)}
+        outcomes = await asyncio.gather(*map(cluster.disarm_syscall_fault, plans))
+        fired = {node: outcome for node, outcome in zip(plans, outcomes, strict=True) if outcome is not None}
+        for node, plan in plans.items():
+            key = plan.call, plan.file, plan.absence is not None
+            self._misses[key] = 0 if node in fired else self._misses[key] + 1
+        if self._kind.safety_only:  # a node may exit long after its error
+            last_exits = {exit_.node: exit_ for exit_ in environment.cluster.exits}
+            own |= {node for node in self._ever_hit & last_exits.keys() if not last_exits[node].expected}
+        own -= environment.taken
+        down = [
+            node
+            for node in environment.cluster.nodes
+            if node in own and not environment.cluster.running(node)
+        ]
+        return {
+            "nodes": await restart_nodes(environment, down),
+            "fired": fired,
+            "missed": [node for node in plans if node not in fired],
+        }
+
+
+def _describe_plan(plan: SyscallValue) -> str:
+    """Return a phrase for reports, such as "hold-kill at write 3 of wal/#.log after a restart"."""
+    file = "any file" if plan.file == ANY_FILE else plan.file
+    restart = "" if plan.absence is None else " after a restart"
+    return f"{plan.action} at {plan.call} {plan.ordinal} of {file}{restart}"
+
+
+def build_syscall_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+    """Return the nemesis and schedule for holds and kills at system calls."""
+    return _build_package(SYSCALL, ACTIONS, nodes, timing, random)
+
+
+def build_syscall_error_package(
+    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+) -> Package:
+    """Return the nemesis and schedule for system calls that fail. A node may exit, but must lose no data."""
+    return _build_package(SYSCALL_ERROR, ERROR_ACTIONS, nodes, timing, random)
+
+
+def _build_package(
+    kind: FaultKind, actions: Sequence[str], nodes: int, timing: FaultTiming, random: Random
+) -> Package:
+    """Return the package for `kind`. Each of `timing.targets` narrows the nodes, actions, phases or calls."""
+    victims = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
+    known = [*victims, *dict.fromkeys(actions), *PHASES, *CAPABILITY_BY_CALL]
+    for name in timing.targets:
+        if name not in known:
+            raise UnknownTarget(f"no target {name!r}; there are {', '.join(known)}")
+
+    def select(possible: Sequence[Any], default: Sequence[Any] = ()) -> Sequence[Any]:
+        return [one for one in possible if one in timing.targets] or default or possible
+
+    calls = select([*CAPABILITY_BY_CALL])
+    choices = product(
+        select(victims, ("leader", "one", "one", "all")),
+        select(actions),
+        select(PHASES, (RUNNING, RUNNING, RUNNING, RECOVERY)),
+    )
+    specifications = [list(choice) for choice in choices]
+    schedule = schedule_faults(kind.name, specifications, replace(timing, targets=()), random)
+    periods = [
+        (start.time or 0, stop.time or 0) for start, stop in zip(schedule[::2], schedule[1::2], strict=True)
+    ]
+    if not (timing.interval or timing.duration or CATCH_UP in timing.targets):
+        schedule = _split_into_short_faults(kind, periods, specifications, random)
+    shortest_ns = min((stop_ns - start_ns for start_ns, stop_ns in periods), default=0)
+    return Package(
+        name=kind.name,
+        capabilities=frozenset({"kill", *(CAPABILITY_BY_CALL[call] for call in calls)}),
+        nemesis=SyscallNemesis(kind, calls, catch_up_seconds=round(shortest_ns / 2e9, 3)),
+        generator=schedule,
+        final_generator=Operation(kind.stop),
+        marks=(Mark(kind.name, frozenset({kind.start}), frozenset({kind.stop}), "#8c510a"),),
+    )
+
+
+def _split_into_short_faults(
+    kind: FaultKind, periods: Sequence[tuple[int, int]], specifications: Sequence[Any], random: Random
+) -> list[Operation]:
+    """Return a schedule that fills each period, given in nanoseconds, with consecutive faults."""
+    schedule = []
+    for begin_ns, end_ns in periods:
+        count = max(1, (end_ns - begin_ns) // nanoseconds(_SHORT_FAULT_SECONDS))
+        length_ns = (end_ns - begin_ns) // count
+        for start_ns in (begin_ns + number * length_ns for number in range(count)):
+            schedule.append(Operation(kind.start, random.choice(specifications), time=start_ns))
+            schedule.append(Operation(kind.stop, time=start_ns + length_ns))
+    return schedule
