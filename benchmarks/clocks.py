@@ -207,7 +207,7 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.programs) - SOURCES.keys():
         parser.error(f"no program {', '.join(unknown)}; there are {', '.join(SOURCES)}")
-    if missing := Netns().missing() or Netns().forbidden().get("clock offset"):
+    if missing := Netns().find_setup_problem() or Netns().explain_missing_capabilities().get("clock offset"):
         raise SystemExit(missing)
     with tempfile.TemporaryDirectory() as folder:
         try:

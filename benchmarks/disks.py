@@ -78,7 +78,7 @@ async def writes(name: str, disks: bool, seconds: float) -> float:
 
     async def write(client: int) -> None:
         nonlocal count
-        kv = await system.kv(cluster, options, NODES[client % len(NODES)])
+        kv = await system.open_key_value_client(cluster, options, NODES[client % len(NODES)])
         while time.perf_counter() < end:
             try:
                 await kv.write(f"key-{client}", count)

@@ -58,7 +58,7 @@ class Load:
         ]
 
     async def _run(self, node: str, key: str) -> None:
-        kv = await self._system.kv(self._cluster, self._options, node)
+        kv = await self._system.open_key_value_client(self._cluster, self._options, node)
         try:
             for number in itertools.count():
                 begun = time.perf_counter()

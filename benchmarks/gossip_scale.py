@@ -109,7 +109,7 @@ def _event(effect: Effect) -> str | None:
 
 
 def _fire(pool: Pool, node: str, name: str) -> None:
-    pool.input(node, lambda core, now_ns: core.send_user_event(name, b"", False, now_ns))
+    pool.deliver_input(node, lambda core, now_ns: core.send_user_event(name, b"", False, now_ns))
 
 
 def alarms(pool: Pool, seconds: int) -> Alarms:
@@ -148,7 +148,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     victims = names[-KILLS:]
     for name in victims:
         pool.kill(name)
-    survivors = len(pool.live())
+    survivors = len(pool.list_live_agents())
     wanted = {f"suspected {name}": 1 for name in victims} | {f"failed {name}": survivors for name in victims}
     times = follow(pool, _change, wanted, formulas.detection_bound_ns(LAN, agents + 1))
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024

@@ -126,7 +126,7 @@ async def measure(cluster: Cluster, count: int, only: str) -> None:
         print(f"{RATE_KBIT:g} kbit/s: {passed:.0f} kbit/s of {2 * RATE_KBIT:g} pass\n")
     probes = Probes(cluster)
     await probes.start()
-    assert await probes.dials("n1", "s", "n3")
+    assert await probes.can_connect("n1", "s", "n3")
     for name, links in (
         ("no link is shaped", {}),
         ("n1 to n2 loses 20%", {("n1", "n2"): Shape(lost=0.2), ("n2", "n1"): Shape(lost=0.2)}),
@@ -147,7 +147,7 @@ def main() -> None:
     world = registry.create_world(options.world)
     if not isinstance(world, TrafficShapingWorld):
         parser.error(f"the links of {world.name} are no kernel's")
-    print(f"{world.name}: links are shaped by {world.shaped_by()}")
+    print(f"{world.name}: links are shaped by {world.get_traffic_shaper_name()}")
 
     async def run() -> None:
         with tempfile.TemporaryDirectory() as directory:

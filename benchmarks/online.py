@@ -50,7 +50,7 @@ def measured(make: Callable[[], OnlineChecker], ops: Sequence[Op]) -> float:
     """Return the checker's mean time per event in microseconds, as the best of three runs."""
     seconds = []
     for _ in range(3):
-        event = make().event
+        event = make().check_event
         gc.collect()
         began = time.perf_counter()
         for op in ops:
@@ -74,7 +74,7 @@ def main() -> None:
                 cost = measured(OnlineRegisterChecker, ops)
                 follower = OnlineRegisterChecker()
                 for op in ops:
-                    follower.event(op)
+                    follower.check_event(op)
                 print(
                     f"{clients:>8} {keys:>5} {crash_rate:>6.1%} {len(ops):>8} {cost:>9.2f} "
                     f"{follower.kept:>6}",

@@ -86,17 +86,17 @@ class Registers:
     def final_generator(self, test: Test) -> Source:
         return None
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         return 0.0
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key=0)
 
     def recovery_seconds(self, test: Test) -> float:
         return 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return RegisterClient(await test.system.kv(cluster, test.options, node))
+        return RegisterClient(await test.system.open_key_value_client(cluster, test.options, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return ()
@@ -114,10 +114,10 @@ class NoFaults:
 class Silent:
     """A progress observer that ignores all phases and events."""
 
-    def phase(self, name: str) -> None:
+    def on_phase(self, name: str) -> None:
         pass
 
-    def event(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         pass
 
 

@@ -62,7 +62,7 @@ def row(mutant: Mutant, seeds: int, runs: int) -> str:
         columns += [f"not in {tried}", f"{seconds:.0f} s", "", ""]
     else:
         small = shrink(found.scenario, runs_max=RUNS_MAX if name in KEPT else runs)
-        columns += [str(tried), f"{seconds:.1f} s", f"{found.failure}", small.size()]
+        columns += [str(tried), f"{seconds:.1f} s", f"{found.failure}", small.describe_size()]
         if name in KEPT:
             FOUND.mkdir(exist_ok=True)
             (FOUND / f"{name}.json").write_bytes(encode(small))

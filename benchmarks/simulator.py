@@ -105,7 +105,7 @@ def main() -> None:
         rate=options.rate,
         time_limit=options.time_limit,
     )
-    records = [plan.record(options.workload, seed) for seed in options.seeds]
+    records = [plan.build_test_record(options.workload, seed) for seed in options.seeds]
     first = measure(records[0])
     runs = [measure(record) for record in records]
     width = max(map(len, CLOCKS))

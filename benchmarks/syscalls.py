@@ -40,7 +40,7 @@ async def measure_write_rate(name: str, needed: frozenset[str], seconds: float) 
     world.needed = needed
 
     async def count_writes(client: int) -> int:
-        kv, count = await system.kv(cluster, options, NODES[client % len(NODES)]), 0
+        kv, count = await system.open_key_value_client(cluster, options, NODES[client % len(NODES)]), 0
         while time.perf_counter() < end:
             with suppress(Refused, Indeterminate):
                 await kv.write(f"key-{client}", count)

@@ -47,7 +47,7 @@ def draw_run(seed: int) -> TestRecord:
             wan_latency=WAN_LATENCY_MS if datacenters > 1 else 0.0,
             rate=20.0,
         )
-        record = plan.record(workload, seed)
+        record = plan.build_test_record(workload, seed)
         if build_test(record).promise is not None:
             return record
 

@@ -81,7 +81,7 @@ def main() -> None:
         world = registry.create_world(name)
         if isinstance(world, ConfigurableWorld) and "hosts" in world.options:
             world.options["hosts"] = options.hosts
-        if missing := world.missing():
+        if missing := world.find_setup_problem():
             print(f"{name}: {missing}")
             continue
         clock = world.run(measure(world, options.rounds))

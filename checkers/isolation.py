@@ -47,19 +47,21 @@ class Isolation:
     def name(self) -> str:
         return self.judge.name
 
-    def here(self) -> Isolation:
+    def as_in_process_checker(self) -> Isolation:
         """Return an equivalent checker that runs in the calling process instead of a subprocess.
 
-        See `Transactions.here`.
+        See `Transactions.as_in_process_checker`.
         """
-        return Isolation(self.judge.here()) if isinstance(self.judge, Transactions) else self
+        return Isolation(self.judge.as_in_process_checker()) if isinstance(self.judge, Transactions) else self
 
     def check(self, history: History) -> Verdict:
         found = self.judge.check(history)
         promised = {consistency.canonical_model_name(name) for name in self.judge.consistency_models}
         if found.valid != "valid" or STRICTEST in promised:
             return found
-        judge = self.here().judge if len(history.operations) <= IN_PROCESS_MAX else self.judge
+        judge = (
+            self.as_in_process_checker().judge if len(history.operations) <= IN_PROCESS_MAX else self.judge
+        )
         strict = _check_model(judge, STRICTEST, history)
         stronger = {
             name for name in consistency.MODELS if promised <= consistency.implied_models(name)
@@ -82,6 +84,9 @@ class Isolation:
             evidence=strict.evidence,
             models=models,
         )
+
+    # The names of earlier releases.
+    here = as_in_process_checker
 
 
 def _check_model(judge: Transactions | InProcessTransactions, model: str, history: History) -> Verdict:

@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import Op
@@ -40,7 +41,7 @@ class _SetState:
     """For each element that was read before its add was acknowledged, the index of the first such read."""
 
 
-class OnlineSetChecker:
+class OnlineSetChecker(metaclass=KeepsOldNames):
     """An online checker of grow-only sets: it receives one event at a time, while the test runs.
 
     It implements the protocol `online.OnlineChecker`. With `linearizable`, a read must contain every element
@@ -57,7 +58,7 @@ class OnlineSetChecker:
         """Each process's open operation: an add's invocation index and element, or a read's count of known
         elements."""
 
-    def event(self, op: Op) -> Violation | None:
+    def check_event(self, op: Op) -> Violation | None:
         if op.f not in ("add", "read") or op.process.__class__ is str:
             return None
         one = self._sets.get(op.key)

@@ -85,7 +85,7 @@ class Transactions:
             write_json(history, file)
             return self._run_analysis(file, history)
 
-    def here(self) -> Transactions | InProcessTransactions:
+    def as_in_process_checker(self) -> Transactions | InProcessTransactions:
         """Return an equivalent checker that runs in the calling process, unless `command` is set.
 
         Use it for many short histories, which take less time to check than a subprocess takes to start.
@@ -229,6 +229,9 @@ class Transactions:
             },
             Verdict,
         )
+
+    # The names of earlier releases.
+    here = as_in_process_checker
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,7 +65,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     from splitbrain.harness.test import Test
     from splitbrain.nemesis import schedule
 
-    options = record.options(record.nodes, adopted=record.adopted)
+    options = record.build_system_options(record.nodes, adopted=record.adopted)
     system, chosen, capabilities = (
         _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
     )
@@ -133,7 +133,7 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
     return Test(
         name=record.name,
         system=system,
-        options=record.options(record.nodes, adopted=record.adopted),
+        options=record.build_system_options(record.nodes, adopted=record.adopted),
         workload=chosen,
         nemesis=replace(
             nemesis.NONE,
@@ -162,7 +162,10 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
     if not isinstance(world, HostDependentWorld) or _HOST_DEPENDENT.isdisjoint(named):
         return {}
-    return {"besides": sorted(world.besides()), "forbidden": dict(world.forbidden())}
+    return {
+        "besides": sorted(world.detect_extra_capabilities()),
+        "forbidden": dict(world.explain_missing_capabilities()),
+    }
 
 
 def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str]:
@@ -301,7 +304,11 @@ def build_in_process_checkers(test: Test) -> list[Checker]:
     from splitbrain.checkers.isolation import Isolation
 
     return _add_common_checkers(
-        test, [one.here() if isinstance(one, Isolation) else one for one in test.workload.checkers(test)]
+        test,
+        [
+            one.as_in_process_checker() if isinstance(one, Isolation) else one
+            for one in test.workload.checkers(test)
+        ],
     )
 
 
@@ -325,7 +332,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
         nodes=test.nodes,
         datacenters={
             test.options.datacenter(one.nodes[0]): one.nodes
-            for one in (test.options.apart() if test.options.datacenters > 1 else ())
+            for one in (test.options.split_by_datacenter() if test.options.datacenters > 1 else ())
         },
         seconds=test.system.fault_seconds(test.options),
         time_limit=test.time_limit,

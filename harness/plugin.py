@@ -261,7 +261,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
             f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
-        shaped_by = _build_test(config, *_list_workload_nemesis_pairs(config)[0]).shaped_by(
+        shaped_by = _build_test(config, *_list_workload_nemesis_pairs(config)[0]).get_traffic_shaper_name(
             resolve.build_world(config.option)
         )
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
@@ -277,7 +277,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
             f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"
             for name in _list_selected_workloads(config)
             for test in [_build_test(config, name, "none")]
-            for stale in ["" if test.fresh else " where reads may be stale"]
+            for stale in ["" if test.requires_fresh_reads else " where reads may be stale"]
             if not get_online_checkers(test)
         ]
     unpromised = {

@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from splitbrain._compat.renamed import accept_old_names, get_renamed_methods
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.known import KnownResult
@@ -99,11 +100,12 @@ def create_by_name(kind: str, name: str, table: Mapping[str, str], protocol: typ
             raise UnknownName(
                 f"{kind} {name!r} cannot be made without arguments: {describe_exception(error)}"
             ) from error
+        accept_old_names(made, protocol)
         members = {*protocol.__annotations__, *(n for n in vars(protocol) if not n.startswith("_"))}
         lacking = sorted(
             member for member in members if not hasattr(made, member) and member not in _OPTIONAL
         )
-    if lacking:
+    if lacking := [name for name in lacking if name not in get_renamed_methods(protocol)]:
         raise UnknownName(
             f"{kind} {name!r} lacks {', '.join(lacking)}: splitbrain.{protocol.__name__} documents each "
             "method, and its subclasses inherit the optional ones"
@@ -116,6 +118,7 @@ def has_protocol_methods(named: object, protocol: type) -> bool:
 
     The class is not instantiated.
     """
+    accept_old_names(named, protocol)
     methods = [n for n, member in vars(protocol).items() if inspect.isfunction(member) and n[0] != "_"]
     return inspect.isclass(named) and all(hasattr(named, method) for method in methods)
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
+from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.faults.kinds import NETWORK
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, Source
@@ -96,7 +97,7 @@ class Checker(Protocol):
         ...
 
 
-class Follower(Protocol):
+class OnlineChecker(Protocol, metaclass=KeepsOldNames):
     """An online checker, which sees each event during the run. See `checkers.linearizability.online`."""
 
     @property
@@ -105,14 +106,14 @@ class Follower(Protocol):
     @property
     def gave_up(self) -> str | None: ...
 
-    def event(self, op: Op) -> Violation | None: ...
+    def check_event(self, op: Op) -> Violation | None: ...
 
 
-class Workload(Protocol):
+class Workload(Protocol, metaclass=KeepsOldNames):
     """The operations, clients and checkers that test one promise of a system.
 
-    A subclass sets `name`, and implements `generator`, `probe`, `open` and `checkers`. The other members have
-    defaults. A workload must be stateless: state belongs in its clients and generators.
+    A subclass sets `name`, and implements `generator`, `make_probe_operation`, `open` and `checkers`. The
+    other members have defaults. A workload must be stateless: state belongs in its clients and generators.
 
         class Reads(Workload):
             name = "reads"
@@ -121,7 +122,7 @@ class Workload(Protocol):
             def generator(self, test):
                 return generator.repeat(Operation("read", key="x"))
 
-            def probe(self):
+            def make_probe_operation(self):
                 return Operation("read", key="x")
 
             async def open(self, test, cluster, node):
@@ -164,7 +165,7 @@ class Workload(Protocol):
         """Return the operations, such as final reads, that follow the recovery. By default there are none."""
         return None
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         """Return how many seconds the operation is meant to block, such as the wait time of a blocking query.
 
         The harness allows this time plus one second before it counts the response as late. The default is 0.
@@ -172,7 +173,7 @@ class Workload(Protocol):
         return 0.0
 
     @abstractmethod
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         """Return an operation that the harness can send to find out whether a node is serving requests.
 
         The harness repeats the operation at start-up, where it is not recorded in the history, and after
@@ -205,15 +206,20 @@ class Workload(Protocol):
 
 
 @runtime_checkable
-class HasOnlineCheckers(Protocol):
+class HasOnlineCheckers(Protocol, metaclass=KeepsOldNames):
     """A workload that has online checkers, which can find a violation during the run."""
 
-    def followers(self, test: Test) -> Sequence[Follower]: ...
+    def create_online_checkers(self, test: Test) -> Sequence[OnlineChecker]: ...
 
 
-def get_online_checkers(test: Test) -> Sequence[Follower]:
+def get_online_checkers(test: Test) -> Sequence[OnlineChecker]:
     """Return the workload's online checkers; none if it can only be checked after the run."""
-    return test.workload.followers(test) if isinstance(test.workload, HasOnlineCheckers) else ()
+    if not isinstance(test.workload, HasOnlineCheckers):
+        return ()
+    checkers = list(test.workload.create_online_checkers(test))
+    for checker in checkers:
+        accept_old_names(checker, OnlineChecker)
+    return checkers
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +248,10 @@ class Environment:
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
     link_shapes: dict[str, Mapping[Link, Shape]] = field(default_factory=dict)
     """The shapes that each nemesis has given to links (`nemesis.messages.set_link_shapes`)."""
+
+    def __post_init__(self) -> None:
+        accept_old_names(self.cluster, Cluster)
+        accept_old_names(self.system, System)
 
     async def start(self, node: str) -> None:
         """Restart the node on its existing data, unless it is running. Raises SetupError.
@@ -279,7 +289,7 @@ class Nemesis(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class FaultChartStyle:
     """How charts draw one kind of fault: a shaded band from a `start` event to the next `stop` event."""
 
     name: str
@@ -317,7 +327,7 @@ class Package:
     """The schedule of faults."""
     final_generator: Source
     """Operations that heal every possible fault. They are harmless if no fault is active."""
-    marks: tuple[Mark, ...]
+    marks: tuple[FaultChartStyle, ...]
     core: Source = None
     """Operations that take some nodes down after the heal, so that the rest must first recover without them.
     The completion's value is `{"nodes": ...}`. `final_generator` must bring those nodes back."""
@@ -395,13 +405,17 @@ class Test:
     script: Script | None = None
     """The operations and faults to replay. With None, the generators draw them."""
 
+    def __post_init__(self) -> None:
+        accept_old_names(self.system, System)
+        accept_old_names(self.workload, Workload)
+
     @property
     def nodes(self) -> tuple[str, ...]:
         """The names of all nodes."""
         return self.options.nodes
 
     @property
-    def final_threads(self) -> int:
+    def final_thread_count(self) -> int:
         """The number of threads for the final operations: at least one per node."""
         return max(self.concurrency, len(self.nodes))
 
@@ -410,7 +424,7 @@ class Test:
 
         On an adopted cluster, the client keeps its keys under a prefix that is unique to the run.
         """
-        client = await self.system.kv(cluster, self.options, node)
+        client = await self.system.open_key_value_client(cluster, self.options, node)
         self.require_methods(client, *methods)
         return (
             Below(f"splitbrain/{cluster.run_name}/", client)
@@ -452,27 +466,37 @@ class Test:
         return promised or (Promise(self.workload.claim) if self.workload.claim else None)
 
     @property
-    def fresh(self) -> bool:
+    def requires_fresh_reads(self) -> bool:
         """Whether a read of a single key must return the latest write. True if the test has no promise."""
-        return self.promise is None or self.promise.fresh
+        return self.promise is None or self.promise.forbids_stale_reads
 
-    def shaped_by(self, world: World) -> str | None:
+    def get_traffic_shaper_name(self, world: World) -> str | None:
         """Return the name of the mechanism that adds network delay and loss in this run. Raises SetupError.
 
         Returns None if the run has no such faults, or if the world has only one mechanism for them.
         """
         shaped = (
-            self.options.distances()
+            self.options.compute_wan_latencies()
             or NETWORK.name in self.nemesis.kinds
             or {"loss", "duplication", "delay"} & self.nemesis.capabilities
         )
-        return world.shaped_by() if shaped and isinstance(world, TrafficShapingWorld) else None
+        return world.get_traffic_shaper_name() if shaped and isinstance(world, TrafficShapingWorld) else None
 
     def random(self, purpose: str) -> Random:
         """Return a random number generator derived from the seed. Each `purpose` gets an independent
         stream."""
         return Random(f"{self.seed}/{purpose}")
 
-    def node(self, thread: int) -> str:
+    def get_node_of_thread(self, thread: int) -> str:
         """Return the node that a client thread connects to."""
         return self.nodes[thread % len(self.nodes)]
+
+    # The names of earlier releases.
+    shaped_by = get_traffic_shaper_name
+    fresh = requires_fresh_reads
+    node = get_node_of_thread
+
+
+# The names of earlier releases.
+Mark = FaultChartStyle
+Follower = OnlineChecker

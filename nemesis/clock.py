@@ -16,7 +16,7 @@ from typing import Any
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
@@ -117,7 +117,7 @@ def build_clock_package(nodes: int, timing: FaultTiming, random: Random, able: f
         nemesis=ClockNemesis(),
         generator=gen.any_of(schedule, readings) if "clock reading" in able else schedule,
         final_generator=Operation("stop-clock"),
-        marks=(Mark("clock", frozenset({"start-clock"}), frozenset({"stop-clock"}), "#386cb0"),),
+        marks=(FaultChartStyle("clock", frozenset({"start-clock"}), frozenset({"stop-clock"}), "#386cb0"),),
     )
 
 

@@ -18,8 +18,8 @@ from typing import Any
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.systems import who_leads
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.systems import ask_for_leader
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import restart_nodes
@@ -80,7 +80,7 @@ class CrashPointNemesis:
             self._crashed.add(node)
             self._schedule_restart(environment, node, plan["boot"], plan)
 
-        await environment.cluster.set_trap(
+        await environment.cluster.set_crash_point(
             node, plan["step"], plan["record"], record_crash_and_schedule_restart
         )
 
@@ -132,7 +132,7 @@ class CrashPointNemesis:
         if self._failed is not None:
             raise InjectionError(f"a node did not restart after its crash point: {self._failed}")
         for node in environment.cluster.nodes:
-            await environment.cluster.clear_traps(node)
+            await environment.cluster.clear_crash_points(node)
         fell, self._crashed = self._crashed, set()
         started = await restart_nodes(environment)
         return {
@@ -151,9 +151,9 @@ async def _find_nodes_that_may_hold_lost_record(
     one.
     """
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
-    home = environment.options.home(away[0]) if away else environment.options
+    home = environment.options.restrict_to_datacenter_of(away[0]) if away else environment.options
     if plan["record"] != "any":
-        heir = await who_leads(environment.system, environment.cluster, home)
+        heir = await ask_for_leader(environment.system, environment.cluster, home)
         return [] if heir is None else [heir]
     return [node for node in home.nodes[: home.servers] if node not in away]
 
@@ -230,7 +230,9 @@ def build_crash_point_package(
         generator=schedule_faults("crash-point", specifications, timing, random),
         final_generator=Operation("stop-crash-point"),
         marks=(
-            Mark("crash point", frozenset({"start-crash-point"}), frozenset({"stop-crash-point"}), "#b2182b"),
+            FaultChartStyle(
+                "crash point", frozenset({"start-crash-point"}), frozenset({"stop-crash-point"}), "#b2182b"
+            ),
         ),
     )
 

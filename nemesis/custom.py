@@ -28,7 +28,7 @@ from typing import Any
 from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import targets as nodes_of
 from splitbrain.nemesis.factory import Factory, NemesisError
@@ -112,7 +112,9 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
             nemesis=_UserNemesisAdapter(own, kind),
             generator=schedule_faults(kind, list(own.targets), timing, random),
             final_generator=Operation(f"stop-{kind}"),
-            marks=(Mark(kind, frozenset({f"start-{kind}"}), frozenset({f"stop-{kind}"}), "#525252"),),
+            marks=(
+                FaultChartStyle(kind, frozenset({f"start-{kind}"}), frozenset({f"stop-{kind}"}), "#525252"),
+            ),
         )
 
     return build_package

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.kill import restart_nodes
@@ -63,8 +63,8 @@ class DiskNemesis:
         if condition in _PERMANENT:
             if not isinstance(given, Mapping):
                 nodes = self._limit_damage_to_minority(environment, nodes)
-            damage = cluster.rot if condition == "rotten" else cluster.misdirect
-            files = environment.system.files("log")
+            damage = cluster.inject_bit_rot if condition == "rotten" else cluster.inject_misdirected_write
+            files = environment.system.get_data_file_patterns("log")
             note["damaged"] = {node: await damage(node, "log", files) for node in nodes}
             self._damaged.update(node for node, what in note["damaged"].items() if what is not None)
             self._ever_damaged |= self._damaged
@@ -84,7 +84,7 @@ class DiskNemesis:
         """
         damaged_nodes = set(self._ever_damaged)
         for node in nodes:
-            where = environment.options.home(node)
+            where = environment.options.restrict_to_datacenter_of(node)
             servers = where.nodes[: where.servers]
             room = max(1, len(servers) - compute_majority_size(len(servers)))
             if node not in servers or len(damaged_nodes.intersection(servers) | {node}) <= room:
@@ -130,7 +130,7 @@ def build_slow_disk_package(nodes: int, timing: FaultTiming, random: Random, abl
         nemesis=DiskNemesis(),
         generator=schedule_faults("disk", [[victim, condition] for victim in victims], timing, random),
         final_generator=Operation("stop-disk"),
-        marks=(Mark("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
+        marks=(FaultChartStyle("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
     )
 
 

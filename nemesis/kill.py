@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import (
@@ -57,7 +57,7 @@ def build_kill_package(nodes: int, timing: FaultTiming, random: Random, able: fr
         nemesis=KillNemesis(),
         generator=schedule_kills("kill", nodes, timing, random, able),
         final_generator=Operation("stop-kill"),
-        marks=(Mark("kill", frozenset({"start-kill"}), frozenset({"stop-kill"}), "#7f4fbf"),),
+        marks=(FaultChartStyle("kill", frozenset({"start-kill"}), frozenset({"stop-kill"}), "#7f4fbf"),),
     )
 
 

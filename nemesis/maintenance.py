@@ -13,7 +13,7 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
@@ -89,7 +89,9 @@ async def _run_maintenance(
 
     async def run_maintenance_on_node(node: str) -> None:
         async with asyncio.timeout(timeout):
-            await system.operate(environment.cluster, environment.options_for(node), node, work)
+            await system.perform_maintenance_operation(
+                environment.cluster, environment.options_for(node), node, work
+            )
 
     outcomes = await asyncio.gather(*map(run_maintenance_on_node, nodes), return_exceptions=True)
     refused = {}
@@ -114,7 +116,9 @@ def build_maintenance_package(
         generator=schedule_faults("maintenance", specifications, timing, random),
         final_generator=Operation("stop-maintenance"),
         marks=(
-            Mark("maintenance", frozenset({"start-maintenance"}), frozenset({"stop-maintenance"}), "#8073ac"),
+            FaultChartStyle(
+                "maintenance", frozenset({"start-maintenance"}), frozenset({"stop-maintenance"}), "#8073ac"
+            ),
         ),
     )
 

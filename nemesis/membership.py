@@ -24,7 +24,7 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
@@ -100,7 +100,11 @@ class MembershipNemesis:
         cluster = environment.cluster
         if change not in OF_SERVERS:
             return (nodes or [node for node in cluster.nodes if cluster.running(node)])[:1]
-        home = environment.options.home(nodes[0]) if nodes else targets.choose_datacenter(environment)
+        home = (
+            environment.options.restrict_to_datacenter_of(nodes[0])
+            if nodes
+            else targets.choose_datacenter(environment)
+        )
         running = [node for node in home.nodes[: home.servers] if cluster.running(node)]
         nodes = [node for node in nodes if node in running] or running
         if change not in OF_TWO:
@@ -117,7 +121,11 @@ class MembershipNemesis:
         match change, nodes:
             case "hand-over", [node]:
                 try:
-                    return bool(await system.hand_over(cluster, environment.options.home(node), node))
+                    return bool(
+                        await system.try_leadership_transfer(
+                            cluster, environment.options.restrict_to_datacenter_of(node), node
+                        )
+                    )
                 except (Refused, Indeterminate, OSError):  # there may be no leader
                     return False
             case "replace", [node]:
@@ -131,8 +139,8 @@ class MembershipNemesis:
             case "move", [node, other]:
                 self._stopped += [node, other]
                 await asyncio.gather(cluster.kill(node), cluster.kill(other))
-                await cluster.exchange(node, other)
-                system.exchange(node, other)
+                await cluster.swap_disks_of_nodes(node, other)
+                system.record_disk_swap(node, other)
                 await self._start_node(environment, node)
                 await self._start_node(environment, other)
             case "clone", [node, other]:
@@ -161,13 +169,13 @@ class MembershipNemesis:
         """Remove the stopped node from the cluster, wipe its data, and start it as a new member."""
         system: Any = environment.system
         with _convert_errors_to_injection_error(f"{node} cannot be replaced"):
-            await system.forget(environment.cluster, environment.options, node)
+            await system.remove_and_wipe_node(environment.cluster, environment.options, node)
         await environment.start(node)
         self._lost.remove(node)
 
     async def _explain_unsafe_disk_loss(self, environment: Environment, node: str) -> str:
         """Return why the cluster could not survive the loss of this node's disk, or "" if it could."""
-        home, system = environment.options.home(node), environment.system
+        home, system = environment.options.restrict_to_datacenter_of(node), environment.system
         servers = home.nodes[: home.servers]
         if node not in servers:
             return ""
@@ -175,7 +183,7 @@ class MembershipNemesis:
             return "too few servers to lose a disk"
         assert isinstance(system, Reconfigurable)
         try:
-            whole = await system.is_whole(environment.cluster, home)
+            whole = await system.are_all_servers_members(environment.cluster, home)
         except (Refused, Indeterminate, OSError):
             whole = False
         return "" if whole else "not every server is a full member"
@@ -214,7 +222,9 @@ def build_membership_package(
         ),
         final_generator=Operation("stop-membership"),
         marks=(
-            Mark("membership", frozenset({"start-membership"}), frozenset({"stop-membership"}), "#17becf"),
+            FaultChartStyle(
+                "membership", frozenset({"start-membership"}), frozenset({"stop-membership"}), "#17becf"
+            ),
         ),
     )
 

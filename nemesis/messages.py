@@ -51,7 +51,7 @@ class MessageHold:
 async def set_link_shapes(environment: Environment, owner: str, shapes: Mapping[Link, Shape]) -> None:
     """Replace the shapes that `owner` has set. Those of other owners and the WAN's latency remain."""
     environment.link_shapes[owner] = shapes
-    merged = environment.options.distances()
+    merged = environment.options.compute_wan_latencies()
     for layer in environment.link_shapes.values():
         for link, shape in layer.items():
             merged[link] = _combine_shapes(merged.get(link, ORDINARY), shape)

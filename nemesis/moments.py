@@ -280,7 +280,9 @@ async def _depose_leader(environment: Environment, leader: str, heir: str | None
     system, cluster = environment.system, environment.cluster
     if isinstance(system, Reconfigurable) and heir is not None:
         try:
-            if await system.hand_over(cluster, environment.options.home(leader), heir):
+            if await system.try_leadership_transfer(
+                cluster, environment.options.restrict_to_datacenter_of(leader), heir
+            ):
                 return
         except (Refused, Indeterminate, OSError):
             pass  # the leader is unreachable, or cannot reach its successor

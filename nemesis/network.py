@@ -22,7 +22,7 @@ from typing import Any
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults import values
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.messages import MessageHold, set_link_shapes
@@ -213,7 +213,9 @@ def build_network_package(nodes: int, timing: FaultTiming, random: Random, able:
         if timing.short_reigns and "delay" in able
         else schedule_faults("network", possible or offered, replace(timing, targets=()), random),
         final_generator=Operation("stop-network"),
-        marks=(Mark("network", frozenset({"start-network"}), frozenset({"stop-network"}), "#1b9e77"),),
+        marks=(
+            FaultChartStyle("network", frozenset({"start-network"}), frozenset({"stop-network"}), "#1b9e77"),
+        ),
     )
 
 

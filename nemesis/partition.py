@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.systems import Options
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import grudges, targets
 from splitbrain.nemesis.grudges import Grudge
 from splitbrain.nemesis.schedule import (
@@ -175,7 +175,11 @@ def build_partition_package(nodes: int, timing: FaultTiming, random: Random, abl
         nemesis=PartitionNemesis(),
         generator=schedule,
         final_generator=Operation("stop-partition"),
-        marks=(Mark("partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "#d62728"),),
+        marks=(
+            FaultChartStyle(
+                "partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "#d62728"
+            ),
+        ),
     )
 
 

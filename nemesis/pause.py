@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
 from splitbrain.nemesis.messages import MessageHold
@@ -100,7 +100,7 @@ def build_pause_package(nodes: int, timing: FaultTiming, random: Random, able: f
         if is_fault_sequence_selected(timing)
         else schedule_faults("pause", offered, timing, random),
         final_generator=Operation("stop-pause"),
-        marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
+        marks=(FaultChartStyle("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )
 
 

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import restart_nodes, schedule_kills
 from splitbrain.nemesis.schedule import FaultTiming
@@ -39,7 +39,9 @@ def build_power_package(nodes: int, timing: FaultTiming, random: Random, able: f
         nemesis=PowerCutNemesis(),
         generator=schedule_kills("power", nodes, timing, random, able),
         final_generator=Operation("stop-power"),
-        marks=(Mark("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),),
+        marks=(
+            FaultChartStyle("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),
+        ),
     )
 
 

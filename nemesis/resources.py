@@ -16,7 +16,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import NO_LIMITS, Cluster, ResourceLimits, SetupError, node_logs
 from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import targets
@@ -59,14 +59,14 @@ class ResourceLimitNemesis:
             nodes, note = await targets.choose_nodes(environment, operation.value)
             for node in nodes:
                 self._hit.setdefault(node, cluster.log(node).stat().st_size)
-            await asyncio.gather(*(cluster.starve(node, self._limits) for node in nodes))
+            await asyncio.gather(*(cluster.apply_resource_limits(node, self._limits) for node in nodes))
             if self._limits.descriptors is not None:
                 closed = await asyncio.gather(*(_is_refusing_connections(cluster, node) for node in nodes))
                 self._closed.update(node for node, is_closed in zip(nodes, closed, strict=True) if is_closed)
             return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
         hit = {node: self._hit[node] for node in cluster.nodes if node in self._hit}
         self._hit.clear()
-        await asyncio.gather(*(cluster.starve(node, NO_LIMITS) for node in hit))
+        await asyncio.gather(*(cluster.apply_resource_limits(node, NO_LIMITS) for node in hit))
         # A killed node is restarted by the nemesis that killed it.
         ends = {exit_.node: exit_ for exit_ in cluster.exits}
         ended = [node for node in hit if not cluster.running(node) and not ends[node].expected]
@@ -104,7 +104,7 @@ def _make_package_factory(name: str) -> Factory:
     def build_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
         return Package(
             name=name,
-            capabilities=limits.needs,
+            capabilities=limits.required_capabilities,
             nemesis=ResourceLimitNemesis(name, limits),
             generator=schedule_faults(
                 name,
@@ -113,7 +113,7 @@ def _make_package_factory(name: str) -> Factory:
                 random,
             ),
             final_generator=Operation(f"stop-{name}"),
-            marks=(Mark(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),
+            marks=(FaultChartStyle(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),
         )
 
     return build_package

@@ -119,7 +119,7 @@ class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
     invoked_ns: int | None = None
 
     def op(self, context: Context) -> Step:
-        step = self.source.op(context.at(0))  # at time 0, an operation keeps its planned time
+        step = self.source.op(context.with_time(0))  # at time 0, an operation keeps its planned time
         if not isinstance(step, tuple):
             return step
         planned, source = step
@@ -144,7 +144,7 @@ class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
 
 def compute_delayed_step(source: Generator, context: Context, late: int) -> Step:
     """Return the next step of the generator `source`, with its operation delayed by `late` nanoseconds."""
-    step = source.op(context.at(context.time - late))
+    step = source.op(context.with_time(context.time - late))
     if not isinstance(step, tuple):
         return step
     operation, rest = step

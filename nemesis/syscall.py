@@ -30,7 +30,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
 from splitbrain.harness.faults.values import SyscallValue
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import (
     Exit,
     InjectionError,
@@ -289,7 +289,7 @@ def _build_package(
         nemesis=SyscallNemesis(kind, calls, catch_up_seconds=round(shortest_ns / 2e9, 3)),
         generator=schedule,
         final_generator=Operation(kind.stop),
-        marks=(Mark(kind.name, frozenset({kind.start}), frozenset({kind.stop}), "#8c510a"),),
+        marks=(FaultChartStyle(kind.name, frozenset({kind.start}), frozenset({kind.stop}), "#8c510a"),),
     )
 
 

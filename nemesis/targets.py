@@ -47,7 +47,7 @@ def choose_datacenter(environment: Environment) -> Options:
     """
     if environment.where is not None:
         return environment.where
-    apart = environment.options.apart()
+    apart = environment.options.split_by_datacenter()
     # Draw only if there is a choice, so that the seeds of one datacenter keep their meaning.
     return environment.random.choice(apart) if len(apart) > 1 else apart[0]
 
@@ -100,7 +100,7 @@ def resolve_numbered_server_target(environment: Environment, target: str) -> str
 
 def choose_datacenter_nodes(environment: Environment) -> Sequence[str]:
     """Return the nodes of a random datacenter."""
-    return environment.random.choice(environment.options.apart()).nodes
+    return environment.random.choice(environment.options.split_by_datacenter()).nodes
 
 
 async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:

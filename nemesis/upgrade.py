@@ -16,7 +16,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.store import redaction
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
@@ -46,7 +46,7 @@ class UpgradeNemesis:
         nodes, note = await targets.choose_nodes(environment, operation.value)
         waited = round(loop.time() - began, 9)
         environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
-        await self._restart_nodes_one_by_one(environment, nodes, environment.options.upgraded())
+        await self._restart_nodes_one_by_one(environment, nodes, environment.options.apply_upgrade())
         to = list(map(redaction.redact_assignment, environment.options.upgrade_to))
         return {
             "target": targets.get_target_name(operation.value),
@@ -93,7 +93,9 @@ def build_upgrade_package(nodes: int, timing: FaultTiming, random: Random, able:
         nemesis=UpgradeNemesis(),
         generator=schedule_faults("upgrade", possible, timing, random, always="all"),
         final_generator=Operation("stop-upgrade"),
-        marks=(Mark("upgrade", frozenset({"start-upgrade"}), frozenset({"stop-upgrade"}), "#01665e"),),
+        marks=(
+            FaultChartStyle("upgrade", frozenset({"start-upgrade"}), frozenset({"stop-upgrade"}), "#01665e"),
+        ),
     )
 
 

@@ -44,7 +44,7 @@ NEED_NETNS = ("failover", "partition", "links", "soak")
 
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_a_benchmark_runs(name: str, tmp_path: Path) -> None:
-    missing = Netns().missing() if name in NEED_NETNS else None
+    missing = Netns().find_setup_problem() if name in NEED_NETNS else None
     if missing is not None:
         pytest.skip(missing)
     if name == "hostile" and find_spec("atheris") is None:

@@ -27,7 +27,7 @@ class LockContentionGenerator(msgspec.Struct, frozen=True):
     """The processes that believe they hold the resource."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         if context.random.random() < LOOKS:

@@ -10,7 +10,7 @@ from splitbrain.harness.test import Test
 def has_fresh_reads(test: Test) -> bool:
     """Return whether every read in this test must reflect all writes that were acknowledged before the read
     began."""
-    return test.fresh and test.options.reads != "stale"
+    return test.requires_fresh_reads and test.options.reads != "stale"
 
 
 def has_monotonic_server_reads(test: Test) -> bool:
@@ -20,7 +20,7 @@ def has_monotonic_server_reads(test: Test) -> bool:
     The only exception is the read mode "default" without a promise of fresh reads, because a server then
     forwards reads to a leader that may have been deposed.
     """
-    return test.fresh or test.options.reads != "default"
+    return test.requires_fresh_reads or test.options.reads != "default"
 
 
 def list_servers_with_monotonic_reads(test: Test) -> Sequence[str]:

@@ -79,7 +79,7 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
     """The retired keys that are still read, oldest first."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         random = context.random

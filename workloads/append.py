@@ -42,7 +42,7 @@ class Append(Workload):
     def generator(self, test: Test) -> Source:
         return create_transaction_generator(self.write)
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return PROBE
 
     def recovery_seconds(self, test: Test) -> float:

@@ -37,7 +37,7 @@ class Bank(Workload):
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(gen.until_ok(gen.repeat(Operation("read"))))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

@@ -33,7 +33,7 @@ class CoordinatesWorkload(Workload):
 
         return draw_distance_request
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("coordinates")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -43,11 +43,13 @@ class CoordinatesWorkload(Workload):
         if test.options.wan_latency < LATENCY_MIN:
             raise SetupError(f"coordinates: --wan-latency must be {LATENCY_MIN:g} ms at least")
         # Only servers have coordinates between datacenters. A client agent is asked about one of its servers.
-        servers = {server for one in test.options.apart() for server in one.nodes[: one.servers]}
-        origin = node if node in servers else test.options.home(node).nodes[0]
+        servers = {
+            server for one in test.options.split_by_datacenter() for server in one.nodes[: one.servers]
+        }
+        origin = node if node in servers else test.options.restrict_to_datacenter_of(node).nodes[0]
         away = {
             other: 2 * shape.latency_ms / 1000
-            for (one, other), shape in test.options.distances().items()
+            for (one, other), shape in test.options.compute_wan_latencies().items()
             if one == origin and other in servers
         }
         return CoordinatesClient(await test.kv(cluster, node, "distances"), origin, away)

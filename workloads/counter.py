@@ -38,7 +38,7 @@ class Counter(Workload):
         # Only the final reads are judged. Earlier reads must not have brought the nodes up to date for them.
         return gen.then(gen.each_thread(Operation("add", 1, KEY)), reads)
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", None, KEY)
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

@@ -44,7 +44,7 @@ class Stack(CollectionWorkload):
     def generator(self, test: Test) -> Iterator[Operation]:
         return _generate_fill_and_drain_rounds(self.name, "push", "pop")
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("pop", key="probe")
 
 
@@ -57,7 +57,7 @@ class PriorityQueue(CollectionWorkload):
     def generator(self, test: Test) -> Iterator[Operation]:
         return _generate_fill_and_drain_rounds(self.name, "insert", "delete-min")
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("delete-min", key="probe")
 
 
@@ -76,7 +76,7 @@ class Log(CollectionWorkload):
                 yield Operation("read", record // 2, self.name)
                 yield Operation("tail", None, self.name)
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("tail", None, self.name)
 
 
@@ -93,7 +93,7 @@ class MutableSet(CollectionWorkload):
             yield Operation("contains", element, self.name)
             yield Operation("contains" if element % 2 else "remove", element // 2, self.name)
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("contains", 0, self.name)
 
 

@@ -28,7 +28,7 @@ class Echo(Workload):
     def generator(self, test: Test) -> Source:
         return _generate_requests()
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("echo", "probe")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

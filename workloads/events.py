@@ -34,7 +34,7 @@ class Events(Workload):
         fire = gen.stagger(PAUSE_SECONDS, [Operation("fire", f"e{number}") for number in range(EVENTS_MAX)])
         return gen.any_of(fire, gen.repeat(Operation("events")))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("events")
 
     def recovery_seconds(self, test: Test) -> float:

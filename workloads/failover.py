@@ -58,7 +58,7 @@ class FailoverWorkload(Workload):
         bounds = system.membership_bounds(options)
         return 0.0 if bounds is None else bounds.discover + JUDGED_SECONDS
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("nearest", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -70,7 +70,7 @@ class FailoverWorkload(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         datacenters = {
             test.options.datacenter(one.nodes[0]): Datacenter(one.nodes, one.servers)
-            for one in test.options.apart()
+            for one in test.options.split_by_datacenter()
         }
         return (
             Failover(
@@ -97,8 +97,10 @@ def _choose_registration_thread_per_datacenter(test: Test) -> Iterator[tuple[str
 
     That is the first thread that connects to the datacenter's last node.
     """
-    for one in test.options.apart():
-        threads = [thread for thread in range(test.concurrency) if test.node(thread) == one.nodes[-1]]
+    for one in test.options.split_by_datacenter():
+        threads = [
+            thread for thread in range(test.concurrency) if test.get_node_of_thread(thread) == one.nodes[-1]
+        ]
         if not threads:
             raise SetupError(f"--concurrency={test.concurrency}: there must be a client for each node")
         yield test.options.datacenter(one.nodes[-1]), threads[0]

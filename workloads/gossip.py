@@ -34,7 +34,7 @@ class Gossip(Workload):
         bounds = system.membership_bounds(options)
         return 0.0 if bounds is None else bounds.detect + 1.0
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("members")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -61,7 +61,7 @@ class GossipClient:
         self._node = node
 
     async def invoke(self, operation: Operation) -> Any:
-        return await self._test.system.members(self._cluster, self._test.options, self._node)
+        return await self._test.system.read_member_statuses(self._cluster, self._test.options, self._node)
 
     async def close(self) -> None:
         """Do nothing: each request has its own connection."""

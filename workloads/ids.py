@@ -25,9 +25,9 @@ class UniqueIdsWorkload(Workload):
     name = "ids"
 
     def generator(self, test: Test) -> Source:
-        return gen.repeat(self.probe())
+        return gen.repeat(self.make_probe_operation())
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("generate", None, KEY)
 
     def recovery_seconds(self, test: Test) -> float:

@@ -40,7 +40,7 @@ class InsertGenerator(msgspec.Struct, frozen=True):
     """The number of each key in use, and how many writes it has had."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         random, keys = context.random, list(self.keys)

@@ -42,7 +42,7 @@ class Kafka(Workload):
         drains = (gen.until_ok(gen.repeat(Operation("drain", key=key))) for key in KEYS)
         return delay_by_staleness_bound(test, gen.concat(*drains))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("poll", key=KEYS[0])
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

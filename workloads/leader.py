@@ -43,7 +43,7 @@ class Leader(Workload):
         """Make each client read who leads, and then resign. A short run might otherwise never do either."""
         return gen.each_thread([Operation(f, key="leader") for f in ("observe", "release")])
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("observe", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -55,7 +55,9 @@ class Leader(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
-        return locks if test.fresh else _LockCheckerAllowingStaleReads(locks), *build_common_checkers(test)
+        return locks if test.requires_fresh_reads else _LockCheckerAllowingStaleReads(
+            locks
+        ), *build_common_checkers(test)
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,7 @@ class Leases(Workload):
         reads = gen.delay(FINAL_INTERVAL_SECONDS, ReadUntilEmptyGenerator())
         return gen.time_limit(FINAL_SECONDS, gen.each_thread(reads))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -124,7 +124,7 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
     grants: int = 0
 
     def op(self, context: Context) -> Step:
-        process, now, random = context.some_free_process(), context.time, context.random
+        process, now, random = context.choose_free_process(), context.time, context.random
         if not isinstance(process, int):
             return PENDING
         held = [lease for lease in self.held if now < lease.end_at or lease.is_revoked_at_end]
@@ -170,7 +170,7 @@ class ReadUntilEmptyGenerator(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         if self.is_done:
             return None
-        process = context.some_free_process()
+        process = context.choose_free_process()
         return PENDING if process is None else (Operation("read", None, None, process, context.time), self)
 
     def update(self, context: Context, event: Op) -> Generator:

@@ -55,14 +55,16 @@ class Lock(Workload):
 
         Faults may have kept a client from doing so earlier in the run.
         """
-        own = [gen.limit(TRIES, LockGenerator(own=f"last{thread}")) for thread in range(test.final_threads)]
+        own = [
+            gen.limit(TRIES, LockGenerator(own=f"last{thread}")) for thread in range(test.final_thread_count)
+        ]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 
     def recovery_seconds(self, test: Test) -> float:
         # Long enough to see that the locks of silent clients are released.
         return FREE_SECONDS + 2.0
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -81,7 +83,7 @@ class Mutex(Lock):
 
     name = "mutex"
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         # The run closes a client whose response is late. Its lock would end, but the history would show no
         # release.
         return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0

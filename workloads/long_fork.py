@@ -37,7 +37,7 @@ class LongFork(Workload):
     def generator(self, test: Test) -> Source:
         return LongForkGenerator()
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return PROBE
 
     def recovery_seconds(self, test: Test) -> float:
@@ -58,7 +58,7 @@ class LongForkGenerator(msgspec.Struct, frozen=True):
     """How many keys of the current group have been written."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         keys = [f"f{self.group}.{number}" for number in range(KEYS)]

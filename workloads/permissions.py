@@ -48,9 +48,9 @@ class Permissions(Workload):
         return PermissionGenerator()
 
     def final_generator(self, test: Test) -> Source:
-        return gen.each_thread(gen.until_ok(gen.repeat(self.probe())))
+        return gen.each_thread(gen.until_ok(gen.repeat(self.make_probe_operation())))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("ping")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -129,7 +129,7 @@ class PermissionGenerator(msgspec.Struct, frozen=True):
     """The earliest time of the next attempt, in nanoseconds since the run began."""
 
     def op(self, context: Context) -> Step:
-        process, random, following = context.some_free_process(), context.random, self
+        process, random, following = context.choose_free_process(), context.random, self
         if not isinstance(process, int):
             return PENDING
         if len(self.active) < ACTIVE_TENANTS and context.time >= self.create_at:

@@ -50,7 +50,7 @@ class Queue(Workload):
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(DrainGenerator())
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("dequeue", key="probe")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -82,7 +82,7 @@ class DrainGenerator(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         if self.over:
             return None
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if self.waiting or not isinstance(process, int):
             return PENDING
         dequeue = Operation("dequeue", None, QUEUE, process, context.time)

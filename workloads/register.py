@@ -23,7 +23,7 @@ from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
 from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
-from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
+from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -53,7 +53,7 @@ class Register(Workload):
     def generator(self, test: Test) -> Source:
         return RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME)
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -66,7 +66,7 @@ class Register(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options
         stale = None
-        if promise is not None and not promise.fresh:
+        if promise is not None and not promise.forbids_stale_reads:
             # With several datacenters, each has its own keys and its own majority.
             servers = test.nodes[: options.servers] if options.datacenters == 1 else ()
             if options.reads == "consistent":  # the run does not look for stale reads, so it misses none
@@ -74,9 +74,11 @@ class Register(Workload):
             stale = StaleReads(promise.staleness, servers, test.nodes)
         return stale or Linearizable("cas-register"), *build_common_checkers(test)
 
-    def followers(self, test: Test) -> Sequence[Follower]:
+    def create_online_checkers(self, test: Test) -> Sequence[OnlineChecker]:
         # A follower stops the run as `invalid`, also at a stale read or a loss that the promise allows.
-        is_strict = test.promise is None or (test.promise.fresh and test.promise.is_unconditional)
+        is_strict = test.promise is None or (
+            test.promise.forbids_stale_reads and test.promise.is_unconditional
+        )
         return (OnlineRegisterChecker(),) if is_strict else ()
 
 
@@ -173,7 +175,7 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
     """False once a client has reported that the system has no compare-and-set. Writes then replace those."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         number = context.random.randrange(len(self.slots))

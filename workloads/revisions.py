@@ -88,12 +88,12 @@ class Revisions(Workload):
         )
 
     def final_generator(self, test: Test) -> Source:
-        return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(self.probe())))
+        return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(self.make_probe_operation())))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key=ROOT)
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         return float(operation.value["pause"]) + WAIT_SECONDS if operation.f == "poll" else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -223,7 +223,7 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
     """The revision of the compaction that was acknowledged last."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         thread, epoch = process % context.concurrency, context.time // gen.nanoseconds(EPOCH_SECONDS)

@@ -28,13 +28,13 @@ class Semaphore(Workload):
     name = "semaphore"
 
     def generator(self, test: Test) -> Source:
-        return LockContentionGenerator("semaphore", self.probe())
+        return LockContentionGenerator("semaphore", self.make_probe_operation())
 
     def final_generator(self, test: Test) -> Source:
         """Make each client release the semaphore once, because a short run may contain no release."""
         return gen.each_thread(gen.once(Operation("release", key="semaphore")))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:

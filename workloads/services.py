@@ -63,10 +63,10 @@ class Services(Workload):
         bounds = system.membership_bounds(options)
         return 0.0 if bounds is None else bounds.discover + 1.0
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("discover", key="probe")
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         return float(operation.value["wait"]) if operation.f == "discover" and operation.value else 0.0
 
     def recovery_seconds(self, test: Test) -> float:
@@ -142,7 +142,7 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
     """Whether that has been tried. It is tried once, so that the run ends with a registered instance."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         chance, time = context.random, context.time
@@ -186,7 +186,7 @@ class BlockingQueryGenerator(msgspec.Struct, frozen=True):
     """The last index that each thread saw, or 0."""
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         thread = process % context.concurrency

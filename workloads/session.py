@@ -49,11 +49,11 @@ class Session(Workload):
         return gen.any_of(
             *(
                 gen.on_threads(partial(eq, thread), _generate_final_operations(thread))
-                for thread in range(test.final_threads)
+                for thread in range(test.final_thread_count)
             )
         )
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
@@ -68,7 +68,9 @@ class Session(Workload):
         return (
             *([servers] if has_monotonic_server_reads(test) else []),
             Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),
-            Staleness(0.0 if test.promise is None or test.promise.fresh else test.promise.staleness),
+            Staleness(
+                0.0 if test.promise is None or test.promise.forbids_stale_reads else test.promise.staleness
+            ),
             *build_common_checkers(test),
         )
 
@@ -121,7 +123,7 @@ class SessionGenerator(msgspec.Struct, frozen=True):
                 return Operation("read", None, key, process, context.time), SessionGenerator(
                     self.values, rest
                 )
-        some = context.some_free_process()
+        some = context.choose_free_process()
         if some is None:
             return PENDING
         key = f"s{context.random.randrange(KEYS)}"

@@ -16,7 +16,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import KV
-from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
+from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import delay_by_staleness_bound
@@ -37,7 +37,7 @@ class Set(Workload):
     def final_generator(self, test: Test) -> Source:
         return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read"))))
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -45,18 +45,23 @@ class Set(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         converges = test.promise.staleness if test.promise else None
-        if converges is None and not test.fresh and test.script is not None and not test.script.final:
+        if (
+            converges is None
+            and not test.requires_fresh_reads
+            and test.script is not None
+            and not test.script.final
+        ):
             converges = math.inf  # without final reads, a loss cannot be distinguished from a lag
         return (
             # Reads that are not consistent may be stale, but no element may be lost.
-            SetFull(linearizable=test.fresh, converges=converges),
+            SetFull(linearizable=test.requires_fresh_reads, converges=converges),
             *build_common_checkers(test),
         )
 
-    def followers(self, test: Test) -> Sequence[Follower]:
+    def create_online_checkers(self, test: Test) -> Sequence[OnlineChecker]:
         if test.promise is not None and not test.promise.is_unconditional:
             return ()  # a follower stops the run as `invalid`, also at a loss that the promise allows
-        return (OnlineSetChecker(linearizable=test.fresh),)
+        return (OnlineSetChecker(linearizable=test.requires_fresh_reads),)
 
 
 def _generate_operations() -> Iterator[Operation]:

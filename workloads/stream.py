@@ -60,10 +60,10 @@ class Stream(Workload):
             )
         )
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("exists")
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         return WAIT_SECONDS if operation.f in ("publish", "exists") else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -96,7 +96,7 @@ class PublishGenerator(msgspec.Struct, frozen=True):
     sent: int = 0
 
     def op(self, context: Context) -> Step:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         thread, random = process % context.concurrency, context.random
@@ -150,7 +150,7 @@ class FinalPhaseGenerator(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         if self.is_done:
             return None
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
         thread = process % context.concurrency

@@ -41,10 +41,10 @@ class Watch(Workload):
     def generator(self, test: Test) -> Source:
         return WatchGenerator((0,) * test.concurrency)
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("watch", {"index": 0, "wait": 0.0}, "w0")
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         return float(operation.value["wait"]) if operation.f == "watch" else 0.0
 
     def recovery_seconds(self, test: Test) -> float:
@@ -100,13 +100,13 @@ class WatchGenerator(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         # Prefer watchers: the writers are fast, and would starve them.
-        some = context.narrow(_compute_watcher_thread_mask(context)).some_free_process()
+        some = context.restrict_to_threads(_compute_watcher_thread_mask(context)).choose_free_process()
         if some is None:
-            some = context.some_free_process()
+            some = context.choose_free_process()
         if not isinstance(some, int):
             return PENDING
         thread = some % context.concurrency
-        if context.bit(thread) & _compute_watcher_thread_mask(context):
+        if context.get_thread_bit(thread) & _compute_watcher_thread_mask(context):
             asked = {"index": self.seen[thread], "wait": WAIT}
             return Operation("watch", asked, f"w{thread % len(PACES)}", some, context.time), self
         value, seldom = self.values + 1, len(PACES) - 1

@@ -78,8 +78,8 @@ def _prepare() -> None:
     """
     plan.read(None, [], seed=1)
     proconsul = registry.create_system("proconsul")
-    bugs = proconsul.bugs()  # listed by a child process
-    type(proconsul).bugs = lambda self: bugs  # type: ignore[method-assign]
+    bugs = proconsul.list_deliberate_bugs()  # listed by a child process
+    type(proconsul).list_deliberate_bugs = lambda self: bugs  # type: ignore[method-assign]
     find = registry.create_by_name
 
     def find_built_in(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
@@ -110,10 +110,10 @@ def _read_scenario(data: bytes) -> None:
         assert str(error).startswith(str(path)), error
         return
     try:
-        found.test(found.world)
+        found.build_test(found.world)
     except (registry.UnknownName, NemesisError):
         return
-    found.departed()
+    found.index_event_faults()
     formatting.format_timeline(found)
     scenario.write(found, path)
     assert scenario.read(path) == found, "a scenario changed"

@@ -176,7 +176,9 @@ def analyse_transactions(
     if not forbidden.intersection(found):
         decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
         models = dict.fromkeys(map(consistency.canonical_model_name, options.models))
-        if not history.edges:  # without dependencies, a transaction can still violate a session guarantee
+        if (
+            not history.dependency_count
+        ):  # without dependencies, a transaction can still violate a session guarantee
             models = {model: None for model in models if rules.RULES[model].method == "guarantee"}
         for model in models:
             decided = decisions.check_model(model)
@@ -202,7 +204,7 @@ def analyse_transactions(
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),
-        nothing=_explain_why_nothing_to_check(transactions, history.edges),
+        nothing=_explain_why_nothing_to_check(transactions, history.dependency_count),
         details=circles.details,
     )
 
@@ -248,14 +250,17 @@ def _find_cycles(
     unsure: list[str] = []
     details: dict[str, Any] = {}
     highest = find_graph_level_for_anomalies(forbidden)
-    suspicion = history.suspect(highest)
+    suspicion = history.narrow_to_cycle_candidates(highest)
     suspect, lowest = suspicion or (history, highest + 1)
     known: dict[int, dict[str, int]] = {}
     for level in range(lowest, highest + 1):
-        cyclic = cycles.find_cycles(suspect.graph(level), level, timeout_ms, suspect.inferred_effort, known)
+        cyclic = cycles.find_cycles(
+            suspect.build_dependency_graph(level), level, timeout_ms, suspect.inferred_effort, known
+        )
         unsure += cyclic.unsure
         found += [
-            (cycle.type, 1, [cases.build_cycle_case(suspect.explainer(), cycle)]) for cycle in cyclic.cycles
+            (cycle.type, 1, [cases.build_cycle_case(suspect.make_edge_explainer(), cycle)])
+            for cycle in cyclic.cycles
         ]
         found += [
             (name, 1, [cases.build_cyclic_component_case(suspect.transactions, name, members)])

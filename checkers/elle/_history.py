@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, ClassVar, NamedTuple, Protocol
 
+from splitbrain._compat.renamed import KeepsOldNames
+
 if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
@@ -26,7 +28,7 @@ class Write(NamedTuple):
     """The other transactions that read the write."""
 
 
-class HistoryWithDependencies(Protocol):
+class HistoryWithDependencies(Protocol, metaclass=KeepsOldNames):
     """A history of transactions together with the dependencies that were found between them.
 
     `lists.ListAppendHistory` and `registers.RwRegisterHistory` implement this protocol.
@@ -63,14 +65,14 @@ class HistoryWithDependencies(Protocol):
     """Whether the absence of cycles proves that a valid execution exists."""
 
     @property
-    def edges(self) -> int:
+    def dependency_count(self) -> int:
         """The number of dependencies between transactions that the history shows."""
 
     @property
     def unfinished(self) -> bool:
         """Whether the inference of dependencies hit its work limit, so that some edges may be missing."""
 
-    def suspect(self, level: int) -> tuple[HistoryWithDependencies, int] | None:
+    def narrow_to_cycle_candidates(self, level: int) -> tuple[HistoryWithDependencies, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
@@ -78,23 +80,23 @@ class HistoryWithDependencies(Protocol):
         the lowest level whose graph should be searched.
         """
 
-    def part(self, which: NDArray[np.bool_]) -> HistoryWithDependencies:
+    def select_transactions(self, which: NDArray[np.bool_]) -> HistoryWithDependencies:
         """Return a new history that has only the transactions in the mask `which`."""
 
-    def guide(self, level: int) -> graph.Graph:
+    def build_graph_for_order_guess(self, level: int) -> graph.Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
-    def graph(self, level: int) -> graph.Graph:
+    def build_dependency_graph(self, level: int) -> graph.Graph:
         """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
 
-    def unordered(self) -> list[list[Write]]:
+    def list_unordered_writes(self) -> list[list[Write]]:
         """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
-    def seen(self) -> ReadsAndWrites:
+    def find_read_sources(self) -> ReadsAndWrites:
         """Return which transaction each read got its value from, and each transaction's last write of each
         key."""
 
-    def observed(self) -> ObservedVersions:
+    def find_observed_versions(self) -> ObservedVersions:
         """Return the version that each read saw, and what the reads prove about the order of versions."""
 
-    def explainer(self) -> cases.EdgeExplainer: ...
+    def make_edge_explainer(self) -> cases.EdgeExplainer: ...

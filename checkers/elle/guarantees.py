@@ -31,6 +31,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _graph, _guarantees, cycles
 from splitbrain.checkers.elle._guarantees import (
     FIRST,
@@ -80,13 +81,14 @@ def find_violations(
     Return {} if it does. Otherwise return {anomaly name: examples}. The anomaly is named after the first
     guarantee in `models`, even if only their combination is violated.
     """
+    accept_old_names(history, HistoryWithDependencies)
     anomaly = GUARANTEES[next(iter(models))].anomaly
     transactions = history.transactions
     if not len(transactions.kind):
         return {}
     of = transactions.owning_transactions
     process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
-    observed = history.observed()
+    observed = history.find_observed_versions()
     writes = (transactions.kind != READ) & history.happened[of]
     place = intern_values(process[of].astype(np.int32), transactions.key)
     made = _guarantees.find_version_constraints(
@@ -130,6 +132,7 @@ def check_guarantees_across_keys(
     `find_model_implying_guarantees` returns. Return (violations, doubt). `violations` has examples by anomaly
     name. `doubt` says why the check was inconclusive, and is "" if it was conclusive.
     """
+    accept_old_names(history, HistoryWithDependencies)
     from splitbrain.checkers.elle import visibility
 
     model = find_model_implying_guarantees(models)

@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cycles
 from splitbrain.checkers.elle._guarantees import ObservedVersions
 from splitbrain.checkers.elle._inference import ReadTable
@@ -30,7 +31,7 @@ from splitbrain.harness.history import OK
 
 
 @dataclass(frozen=True)
-class ListAppendHistory:
+class ListAppendHistory(metaclass=KeepsOldNames):
     """A list-append history with the dependencies between its transactions.
 
     Implements `_history.HistoryWithDependencies`.
@@ -85,13 +86,13 @@ class ListAppendHistory:
         return cls(transactions, lists, orders, view, seen, happened, findings, graph)
 
     @property
-    def edges(self) -> int:
+    def dependency_count(self) -> int:
         return len(self.dependencies.edge)
 
     @property
     def ordered(self) -> bool:
         """Whether the reads determine the order of all appends."""
-        return not self.unordered()
+        return not self.list_unordered_writes()
 
     @property
     def disordered(self) -> str:
@@ -102,16 +103,16 @@ class ListAppendHistory:
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
-    def suspect(self, level: int) -> tuple[ListAppendHistory, int] | None:
+    def narrow_to_cycle_candidates(self, level: int) -> tuple[ListAppendHistory, int] | None:
         """Return the history to search for dependency cycles, and the level of graph to start with.
 
         Return None if the graph of `level` has no cycle. Otherwise return (self, 0): all transactions are
         searched, starting with the graph that has only data dependencies. Only register histories are
         narrowed down to fewer transactions.
         """
-        return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
+        return None if cycles.is_acyclic(self.build_dependency_graph(level)) else (self, 0)
 
-    def unordered(self) -> list[list[Write]]:
+    def list_unordered_writes(self) -> list[list[Write]]:
         """Return, for each key, the appends that no read saw, whose order is therefore unknown.
 
         If a transaction made several such appends to a key, only its first is included.
@@ -124,7 +125,7 @@ class ListAppendHistory:
                 tails.setdefault((key, transaction), Write(micro, transaction, ()))
         return group_writes_by_key(tails)
 
-    def seen(self) -> ReadsAndWrites:
+    def find_read_sources(self) -> ReadsAndWrites:
         lists, graph = self.lists, self.dependencies
         reads, writers, length = _list_views.find_observed_writers(
             lists, self.orders, self.view, self.prefix, self.happened
@@ -140,23 +141,23 @@ class ListAppendHistory:
             ),  # no such edge touches a tail's hub
         )
 
-    def observed(self) -> ObservedVersions:
+    def find_observed_versions(self) -> ObservedVersions:
         return _list_views.find_observed_versions(
             self.lists, self.orders, self.view, self.prefix, self.happened
         )
 
-    def explainer(self) -> ListAppendExplainer:
+    def make_edge_explainer(self) -> ListAppendExplainer:
         return ListAppendExplainer(self)
 
-    def part(self, which: NDArray[np.bool_]) -> ListAppendHistory:
+    def select_transactions(self, which: NDArray[np.bool_]) -> ListAppendHistory:
         """Return a new history that has only the transactions in the mask `which`."""
         return ListAppendHistory.from_transactions(self.transactions.select(which))
 
-    def guide(self, level: int) -> Graph:
+    def build_graph_for_order_guess(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
-        return self.graph(level)
+        return self.build_dependency_graph(level)
 
-    def graph(self, level: int) -> Graph:
+    def build_dependency_graph(self, level: int) -> Graph:
         """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
         return add_process_or_realtime_edges(self.dependencies, level, self.transactions, self.happened)
 

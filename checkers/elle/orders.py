@@ -34,6 +34,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _graph, cycles, witness
 from splitbrain.checkers.elle._graph import KINDS, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -136,6 +137,7 @@ def find_anomalies(
     no order avoids. The history's known dependencies must have no forbidden cycle by themselves. Raises
     SearchLimitExceeded if the search gives up.
     """
+    accept_old_names(history, HistoryWithDependencies)
     found: dict[str, list[AnomalyCase]] = {}
     explained: list[tuple[int, int]] = []
     for level in reversed(range(len(LEVELS))):
@@ -173,7 +175,7 @@ def _find_unavoidable_cycles(
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _build_cases(history, _prove_every_write_order_cyclic(attempt.turn, history, family, level))
     if attempt.stuck is not None:
-        part = history.part(attempt.stuck)
+        part = history.select_transactions(attempt.stuck)
         if wrong := _prove_every_write_order_cyclic(
             attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level
         ):
@@ -187,7 +189,7 @@ def _prove_every_write_order_cyclic(
     turn: NDArray[np.int64], history: HistoryWithDependencies, family: str, level: int
 ) -> tuple[CycleUnderAssumedWriteOrder, ...]:
     return refute_all_write_orders(
-        history.graph(level), family, level, _sort_writes_by_guessed_order(turn, history)
+        history.build_dependency_graph(level), family, level, _sort_writes_by_guessed_order(turn, history)
     )
 
 
@@ -198,7 +200,10 @@ def _sort_writes_by_guessed_order(
 
     `turn[t]` is the position of transaction t in the guessed order.
     """
-    return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
+    return [
+        sorted(writes, key=lambda write: turn[write.transaction])
+        for writes in history.list_unordered_writes()
+    ]
 
 
 def refute_all_write_orders(
@@ -231,7 +236,8 @@ def find_acyclic_transaction_order(
     process order to the dependencies, and 2 adds real-time order. Return None if there is no such order, or
     if the search gives up.
     """
-    search = _WriteOrderSearch(history.graph(level), family, level)
+    accept_old_names(history, HistoryWithDependencies)
+    search = _WriteOrderSearch(history.build_dependency_graph(level), family, level)
     if not search.is_acyclic():
         return None
     try:
@@ -523,7 +529,7 @@ def _build_cases(
     history: HistoryWithDependencies, wrong: Sequence[CycleUnderAssumedWriteOrder]
 ) -> list[AnomalyCase]:
     return [
-        _build_case(history.explainer(), one, number, len(wrong))
+        _build_case(history.make_edge_explainer(), one, number, len(wrong))
         for number, one in enumerate(wrong[:CASES_MAX], 1)
     ]
 

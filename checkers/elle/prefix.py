@@ -12,6 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle._analysis import Options, analyse_transactions
 from splitbrain.checkers.elle._decisions import BaseConsistencyModelChecker
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -28,6 +29,7 @@ def find_violations(history: HistoryWithDependencies) -> tuple[dict[str, list[An
     Return (violations, doubt). `violations` has examples by anomaly name. `doubt` says why the check was
     inconclusive, and is "" if it was conclusive.
     """
+    accept_old_names(history, HistoryWithDependencies)
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
     found = analyse_transactions(BaseConsistencyModelChecker, _split_transactions(history), workload, options)
@@ -43,7 +45,7 @@ def _split_transactions(history: HistoryWithDependencies) -> Transactions:
 
     Reads of the transaction's own writes are dropped.
     """
-    transactions, seen = history.transactions, history.seen()
+    transactions, seen = history.transactions, history.find_read_sources()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)
     half += transactions.kind[chosen] != READ

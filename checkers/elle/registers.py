@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers.elle import _findings, _graph, _inference, _registers, cycles
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
@@ -42,7 +43,7 @@ SUMS_MAX = 256
 
 
 @dataclass(frozen=True)
-class RwRegisterHistory:
+class RwRegisterHistory(metaclass=KeepsOldNames):
     """An rw-register history with the dependencies between its transactions. Implements
     `_history.HistoryWithDependencies`.
     """
@@ -98,7 +99,7 @@ class RwRegisterHistory:
         return cls(transactions, registers, saw, reads, happened, findings, known, infers=infers)
 
     @property
-    def edges(self) -> int:
+    def dependency_count(self) -> int:
         """The number of reads that show a dependency between two transactions.
 
         Such a read either saw another transaction's write, or found a key empty that another transaction
@@ -118,7 +119,7 @@ class RwRegisterHistory:
     def unfinished(self) -> bool:
         return bool(self.cut_short)
 
-    def suspect(self, level: int) -> tuple[RwRegisterHistory, int] | None:
+    def narrow_to_cycle_candidates(self, level: int) -> tuple[RwRegisterHistory, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
@@ -126,7 +127,7 @@ class RwRegisterHistory:
         the lowest level whose graph should be searched.
         """
         if not self.infers:
-            return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
+            return None if cycles.is_acyclic(self.build_dependency_graph(level)) else (self, 0)
         inference = DependencyInference(self, level)
         inference.infer_to_fixed_point(SERIALIZABLE)
         self.guides[level] = inference.graph
@@ -164,7 +165,7 @@ class RwRegisterHistory:
         meanwhile = begun & ((transactions.complete >= first) | (transactions.complete < 0))
         return around | meanwhile if meanwhile.sum() <= PART_MAX else around
 
-    def graph(self, level: int) -> Graph:
+    def build_dependency_graph(self, level: int) -> Graph:
         """Infer the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
         if not self.infers:
             return add_process_or_realtime_edges(self.known, level, self.transactions, self.happened)
@@ -175,11 +176,11 @@ class RwRegisterHistory:
         self._record_if_inference_incomplete(inference)
         return inference.graph
 
-    def part(self, which: NDArray[np.bool_]) -> RwRegisterHistory:
+    def select_transactions(self, which: NDArray[np.bool_]) -> RwRegisterHistory:
         """Return a new history that has only the transactions in the mask `which`."""
         return RwRegisterHistory.from_transactions(self.transactions.select(which))
 
-    def guide(self, level: int) -> Graph:
+    def build_graph_for_order_guess(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.guides.get(level) or add_process_or_realtime_edges(
             self.known, level, self.transactions, self.happened
@@ -194,7 +195,7 @@ class RwRegisterHistory:
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
-    def seen(self) -> ReadsAndWrites:
+    def find_read_sources(self) -> ReadsAndWrites:
         # Include every read of another transaction's write, also the repeated ones that the inference skips.
         writer = self.registers.of[np.maximum(self.saw, 0)]
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
@@ -203,12 +204,12 @@ class RwRegisterHistory:
             _build_read_table(self, reads), np.zeros_like(reads), self.find_final_writes(), self.known
         )
 
-    def observed(self) -> ObservedVersions:
+    def find_observed_versions(self) -> ObservedVersions:
         saw = np.where(self.saw >= NOTHING, self.saw, UNKNOWN)
         none = np.empty(0, np.int64)
         return ObservedVersions(saw, saw, none, none, np.zeros_like(saw))
 
-    def unordered(self) -> list[list[Write]]:
+    def list_unordered_writes(self) -> list[list[Write]]:
         """Return each transaction's last write of each key, grouped by key.
 
         All these writes count as unordered, because reading a register does not reveal the order of its
@@ -226,7 +227,7 @@ class RwRegisterHistory:
             writes[at] = Write(micro, at[1], tuple(readers.get(at, ())))
         return group_writes_by_key(writes)
 
-    def explainer(self) -> RwRegisterExplainer:
+    def make_edge_explainer(self) -> RwRegisterExplainer:
         return RwRegisterExplainer(self)
 
     # Earlier names.

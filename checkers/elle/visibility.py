@@ -31,6 +31,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _graph, _inference, _visibility, cycles
 from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -72,6 +73,7 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
 
     `model` must be a key of VISIBILITY_RULES. Raises WorkLimitExceeded.
     """
+    accept_old_names(history, HistoryWithDependencies)
     rule = VISIBILITY_RULES[model]
     look = _VisibilityGraphs(history, rule.sessions)
     older = rule.older(look)
@@ -80,7 +82,7 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
     found = _find_stale_reads_of_initial_state(look, older) or _find_commit_order_cycles(look, older)
     if not found:
         return {}
-    explainer = _VisibilityExplainer(history.explainer(), look, older)
+    explainer = _VisibilityExplainer(history.make_edge_explainer(), look, older)
     level = int(rule.sessions)
     return {rule.anomaly: [build_cycle_case(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
 
@@ -95,7 +97,7 @@ class _VisibilityGraphs:
 
     def __init__(self, history: HistoryWithDependencies, sessions: bool) -> None:
         self.transactions = history.transactions
-        self.seen: ReadsAndWrites = history.seen()
+        self.seen: ReadsAndWrites = history.find_read_sources()
         self.happened = history.happened
         self.sessions = sessions
         proven = self.seen.proven

@@ -19,6 +19,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers.elle import _execution, _graph, _inference
 from splitbrain.checkers.elle._graph import KINDS, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import HistoryWithDependencies
@@ -45,7 +46,7 @@ def guess_serial_order(history: HistoryWithDependencies, graph: Graph) -> NDArra
     The order follows the dependencies in `graph` where possible. Return the position of each node of `graph`
     in that order.
     """
-    transactions, seen = history.transactions, history.seen()
+    transactions, seen = history.transactions, history.find_read_sources()
     count = len(transactions)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, _ = _graph.strongly_connected_components(*rows, _EVERY)
@@ -84,7 +85,8 @@ def search_acyclic_order(
     guess. While that causes cycles, it calls `settle` to reorder the transactions around each cycle. It gives
     up after TRIES rounds. The result says whether it succeeded, and has the last order tried.
     """
-    turn = guess_serial_order(history, history.guide(level))
+    accept_old_names(history, HistoryWithDependencies)
+    turn = guess_serial_order(history, history.build_graph_for_order_guess(level))
     for number in range(TRIES):
         circles = _find_cycles_of_guessed_order(history, turn, family, level)
         if circles is None:
@@ -93,7 +95,7 @@ def search_acyclic_order(
             if around.sum() > PART_MAX:
                 return AcyclicOrderSearchResult(False, turn)
             members = np.flatnonzero(around)
-            order = settle(turn[members], history.part(around), family, level)
+            order = settle(turn[members], history.select_transactions(around), family, level)
             if order is None:
                 return AcyclicOrderSearchResult(False, turn, around)
             moved = members[order]
@@ -108,7 +110,7 @@ def _build_dependency_graph(history: HistoryWithDependencies, turn: NDArray[np.i
     `turn[t]` is the position of transaction t in that order. `level` 1 adds process order to the graph, and 2
     adds real-time order.
     """
-    transactions, seen = history.transactions, history.seen()
+    transactions, seen = history.transactions, history.find_read_sources()
     count, reads = len(transactions), seen.reads
     of, key = seen.list_writers_and_keys(transactions)
     of = of.astype(np.int64)
@@ -149,7 +151,7 @@ def _find_cycles_of_guessed_order(
         return None
     circle = np.where(np.bincount(component, minlength=number)[component] > 1, component, -1)
     circle = circle.reshape(-1, copies).max(axis=1)
-    return _CyclesOfGuessedOrder(history.seen().reads, history.happened, circle)
+    return _CyclesOfGuessedOrder(history.find_read_sources().reads, history.happened, circle)
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,10 +158,10 @@ class Linearizable:
     def _build_model(self, history: History) -> Model:
         model = model_named(self.model)
         if isinstance(model, MultiRegister) and isinstance(self.initial, Mapping):
-            return model.beginning(match_initial_keys(self.initial, model.keys(history)))
+            return model.with_initial_value(match_initial_keys(self.initial, model.keys(history)))
         if self.initial is INFER_INITIAL or (self.initial is None and not isinstance(model, MultiRegister)):
             return model
-        return model.beginning(self.initial)
+        return model.with_initial_value(self.initial)
 
     def _build_register_columns(
         self, history: History, initial: Mapping[int, Any] | None = None

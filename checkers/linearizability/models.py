@@ -13,7 +13,8 @@ Rules
    returns the state if it does take effect. A crashed operation in `read_only` is dropped.
 4. Functions in `read_only` never change the state.
 5. Values are equal if their JSON is equal, except that 1 and 1.0 are the same number. true is not 1.
-6. To support `--initial`, a model overrides `holding`, which converts an initial value to a state.
+6. To support `--initial`, a model overrides `make_state_from_value`, which converts an initial value to a
+   state.
 
 Custom models
 -------------
@@ -29,6 +30,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers._common.decimals import has_excess_digits, is_number, to_exact_number
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import History
@@ -69,7 +71,7 @@ class Call:
     gave = may_have_returned
 
 
-class Model:
+class Model(metaclass=KeepsOldNames):
     """The sequential specification of an object, against which linearizability is checked.
 
     A subclass sets `functions` and `initial`, and implements `step`:
@@ -102,18 +104,18 @@ class Model:
         """Return the state after `call`, or IMPOSSIBLE if the call and its result are illegal in `state`."""
         raise NotImplementedError
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         """Return the state in which the object holds `value`, the JSON value of the option `--initial`.
 
         Raises ValueError if the value is unsuitable. By default, a model accepts no initial value.
         """
-        raise ValueError("the model takes no initial value: it does not override `holding`")
+        raise ValueError("the model takes no initial value: it does not override `make_state_from_value`")
 
-    def beginning(self, value: Any) -> Self:
+    def with_initial_value(self, value: Any) -> Self:
         """Return a copy of the model that initially holds `value`. Raises ValueError if the value is
         unsuitable."""
         model = copy(self)
-        object.__setattr__(model, "initial", self.holding(value))
+        object.__setattr__(model, "initial", self.make_state_from_value(value))
         return model
 
 
@@ -129,7 +131,7 @@ class Register(Model):
     functions = frozenset({"read", "write"})
     read_only = frozenset({"read"})
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return make_hashable(value)
 
     def step(self, state: Any, call: Call) -> Any:
@@ -166,7 +168,7 @@ class MultiRegister(Model):
     functions = frozenset({"txn"})
     initial = ()
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         if not isinstance(value, dict):
             return (((), make_hashable(value)),)
         return tuple(
@@ -212,7 +214,7 @@ class Kv(Model):
     read_only = frozenset({"get"})
     initial = ""
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return _require_type(value, str, "a string")
 
     def step(self, state: Any, call: Call) -> Any:
@@ -239,7 +241,7 @@ class Semaphore(Model):
     functions = frozenset({"acquire", "release"})
     initial = 0
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return int(_require_type(value, int, "the number of permits taken"))
 
     def step(self, state: Any, call: Call) -> Any:
@@ -269,7 +271,7 @@ class Lock(Model):
     by_process = True
     initial = (-1, 0, None, None)  # holder, depth, the newest token of earlier holders, the holder's
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return (_require_type(value, int, "the process that holds the lock"), 1, None, None)
 
     def step(self, state: Any, call: Call) -> Any:
@@ -309,7 +311,7 @@ class Counter(Model):
     read_only = frozenset({"read"})
     initial = 0
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return to_exact_number(_require_type(value, int | float, "a number"))
 
     def step(self, state: Any, call: Call) -> Any:
@@ -337,7 +339,7 @@ class Set(Model):
     read_only = frozenset({"contains", "read"})
     initial = frozenset[Hashable]()
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return frozenset(map(make_hashable, _require_type(value, list, "a list")))
 
     def step(self, state: Any, call: Call) -> Any:
@@ -371,7 +373,7 @@ class Queue(Model):
     puts: ClassVar[str] = "enqueue"
     takes: ClassVar[str] = "dequeue"
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         state = type(self).initial
         for element in _require_type(value, list, "a list"):
             state = self.step(state, Call(self.puts, element, None))
@@ -478,7 +480,7 @@ class Log(Model):
     read_only = frozenset({"read", "tail"})
     initial = ()
 
-    def holding(self, value: Any) -> Any:
+    def make_state_from_value(self, value: Any) -> Any:
         return tuple(map(make_hashable, _require_type(value, list, "a list")))
 
     def step(self, state: Any, call: Call) -> Any:

@@ -53,6 +53,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Any, Final, Protocol
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import Op
@@ -65,7 +66,7 @@ _FORGET_AFTER = 1024
 """The minimum number of writes between two passes that discard old versions."""
 
 
-class OnlineChecker(Protocol):
+class OnlineChecker(Protocol, metaclass=KeepsOldNames):
     """The protocol of an online checker, which receives the events of a run as they happen."""
 
     @property
@@ -78,7 +79,7 @@ class OnlineChecker(Protocol):
         """The reason why some or all keys can no longer be checked, or None."""
         ...
 
-    def event(self, op: Op) -> Violation | None:
+    def check_event(self, op: Op) -> Violation | None:
         """Process the next event, and return the violation that it causes, if any."""
         ...
 
@@ -205,7 +206,7 @@ class _RegisterState:
             del self.stairs[:below], self.firsts[:below]
 
 
-class OnlineRegisterChecker:
+class OnlineRegisterChecker(metaclass=KeepsOldNames):
     """An `OnlineChecker` of the linearizability of registers with read, write and cas."""
 
     name = "linearizable"
@@ -224,7 +225,7 @@ class OnlineRegisterChecker:
         """The number of versions held in memory."""
         return sum(len(key.versions) for key in self._keys.values() if key is not None)
 
-    def event(self, op: Op) -> Violation | None:
+    def check_event(self, op: Op) -> Violation | None:
         process = op.process
         if process.__class__ is str:
             return None

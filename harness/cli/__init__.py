@@ -152,7 +152,7 @@ def _run_bugs_command(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
 
     try:
-        found = registry.create_system(options.system).bugs()
+        found = registry.create_system(options.system).list_deliberate_bugs()
     except registry.UnknownName as error:
         print_error(f"splitbrain bugs: {error}")
         return USAGE_ERROR

@@ -254,7 +254,7 @@ def _build_checker(
         model = model_named(name)
         if options.initial is not None:
             try:
-                model.beginning(initial)
+                model.with_initial_value(initial)
             except ValueError as error:
                 raise ValueError(f"--initial={options.initial}: {name}: {error}") from error
         checker = Linearizable(name, options.failed_cas, initial=initial)

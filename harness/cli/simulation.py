@@ -158,7 +158,7 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     refusals = {
         name: why
         for name in plan.workloads
-        if (why := explain_missing_promise(build_test(plan.record(name, 0))))
+        if (why := explain_missing_promise(build_test(plan.build_test_record(name, 0))))
     }
     promised = tuple(name for name in plan.workloads if name not in refusals)
     for name, why in refusals.items():
@@ -277,7 +277,7 @@ def _run_replay(options: argparse.Namespace) -> int:
         if not options.trust:
             check_trust(scenario, options.scenario, options.world)
         world = options.world or scenario.world
-        scenario.test(world)  # report an invalid scenario before printing anything
+        scenario.build_test(world)  # report an invalid scenario before printing anything
         _print_lines(formatting.format_timeline(scenario))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
     except (BrokenScenario, TrustRequired) as error:
@@ -320,7 +320,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
         small = scenario
         with suppress(OSError):  # reported at the end
             write(scenario, out)  # any signal may end the search
-        sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
+        sys.stderr.write(f"\r{runs:5} runs: {scenario.describe_size()}".ljust(79))
         sys.stderr.flush()
 
     def format_follow_up_command(name: str) -> str:
@@ -338,7 +338,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
             plan = _build_sweep_plan(options)
             if len(plan.workloads) != 1:
                 return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
-            record = plan.record(plan.workloads[0], int(options.scenario))
+            record = plan.build_test_record(plan.workloads[0], int(options.scenario))
             path = Path(f"{make_file_stem(plan.workloads[0])}-{options.scenario}.json")
         elif given := [*options.given, *list_non_default_arguments(options, "shrink")]:
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
@@ -357,7 +357,9 @@ def _run_shrink(options: argparse.Namespace) -> int:
         if record is not None:
             scenario = simulate_seed(record).scenario
         if scenario.world != "sim":
-            sys.stderr.write(f"shrinking {scenario.size()} on real processes; Ctrl-C keeps the best so far\n")
+            sys.stderr.write(
+                f"shrinking {scenario.describe_size()} on real processes; Ctrl-C keeps the best so far\n"
+            )
         small = shrink(
             scenario, runs_max=options.runs, on_progress=save_smaller_scenario, on_exhausted=report_run_limit
         )

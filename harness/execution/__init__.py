@@ -11,6 +11,7 @@ from typing import TextIO
 
 import msgspec
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness import index, store
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
@@ -49,9 +50,10 @@ def find_missing_run_dependency(test: Test, world: World) -> str | None:
 
     Return None if nothing is missing.
     """
-    missing = world.missing()
+    accept_old_names(world, World)
+    missing = world.find_setup_problem()
     if missing is None and not world.foreign:  # on a remote node, a missing program shows at its start
-        missing = test.system.missing(test.options)
+        missing = test.system.find_setup_problem(test.options)
     return missing
 
 
@@ -84,7 +86,7 @@ def execute(
     if (missing := find_missing_run_dependency(test, world)) is not None:
         raise MissingDependency(missing)
     try:
-        planned = record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
+        planned = record = msgspec.structs.replace(record, shaped_by=test.get_traffic_shaper_name(world))
     except SetupError as error:
         raise MissingDependency(str(error)) from error
     directory = store.create_run_directory(root, record.name).resolve()

@@ -160,7 +160,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
         time_limit=0.5,
         extra={"fault": "lose-writes"},
     )
-    record = msgspec.structs.replace(plan.record(workload, seed=1), world="memory")
+    record = msgspec.structs.replace(plan.build_test_record(workload, seed=1), world="memory")
     test = build_test(record)
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
@@ -186,7 +186,9 @@ def _warm_up_linearizability_search() -> None:
         ops.append(Op(len(ops), len(ops), "invoke", process, f, "x", asked))
         ops.append(Op(len(ops), len(ops), "ok", process, f, "x", answered))
     test = build_test(
-        SweepPlan(workloads=("register",), nemesis="none", system="memory").record("register", seed=1)
+        SweepPlan(workloads=("register",), nemesis="none", system="memory").build_test_record(
+            "register", seed=1
+        )
     )
     judge(History(ops), build_checkers(test), [])
 

@@ -183,7 +183,7 @@ def parse_flap_and_reset_intervals(value: Mapping[str, Any]) -> FlapAndResetInte
 def find_required_capabilities(value: Mapping[str, Any]) -> frozenset[str]:
     """Return the capabilities that a world needs for a network fault."""
     resets = {"resets"} if value.get("reset_seconds") else set()
-    return parse_link_shape(value).needs() | resets
+    return parse_link_shape(value).list_required_capabilities() | resets
 
 
 def _find_unknown_link(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:

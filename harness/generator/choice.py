@@ -171,14 +171,14 @@ class _ThreadRestrictedGenerator(GeneratorWrapper, frozen=True):
         mask = self.mask(context.concurrency, context.threads)
         if not context.free & mask:
             return PENDING if mask else None
-        step = self.source.op(context.narrow(mask))
+        step = self.source.op(context.restrict_to_threads(mask))
         return (step[0], _ThreadRestrictedGenerator(step[1], self.mask)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
         mask = self.mask(context.concurrency, context.threads)
-        if not mask & context.bit(context.thread(event.process)):
+        if not mask & context.get_thread_bit(context.get_thread_of_process(event.process)):
             return self
-        source = self.source.update(context.narrow(mask), event)
+        source = self.source.update(context.restrict_to_threads(mask), event)
         return self if source is self.source else _ThreadRestrictedGenerator(source, self.mask)
 
 
@@ -221,10 +221,12 @@ class _PerThreadGenerator(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         soonest = _EarliestStepSelector(context)
-        for name in context.names(context.free):
-            bit = context.bit(name)
+        for name in context.iter_threads_in_mask(context.free):
+            bit = context.get_thread_bit(name)
             owner = name if self.by == "thread" else context.processes[bit.bit_length() - 1]
-            soonest.keep_step_if_earliest(self.copies.get(owner, self.fresh).op(context.narrow(bit)), owner)
+            soonest.keep_step_if_earliest(
+                self.copies.get(owner, self.fresh).op(context.restrict_to_threads(bit)), owner
+            )
         if soonest.step is not None:
             operation, source = soonest.step
             return operation, _PerThreadGenerator(self.fresh, self.by, {**self.copies, soonest.which: source})
@@ -233,12 +235,12 @@ class _PerThreadGenerator(msgspec.Struct, frozen=True):
         return None
 
     def update(self, context: Context, event: Op) -> Generator:
-        thread = context.thread(event.process)
+        thread = context.get_thread_of_process(event.process)
         owner = thread if self.by == "thread" else event.process
         copy = self.copies.get(owner)
         if copy is None:
             return self
-        updated = copy.update(context.narrow(context.bit(thread)), event)
+        updated = copy.update(context.restrict_to_threads(context.get_thread_bit(thread)), event)
         return (
             self
             if updated is copy
@@ -268,7 +270,9 @@ class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
         soonest = _EarliestStepSelector(context)
         for index, (mask, source) in enumerate(zip(masks, self.sources, strict=True)):
             if mask:
-                soonest.keep_step_if_earliest(source.op(context.narrow(mask)), index, mask.bit_count())
+                soonest.keep_step_if_earliest(
+                    source.op(context.restrict_to_threads(mask)), index, mask.bit_count()
+                )
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
@@ -277,10 +281,10 @@ class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
         )
 
     def update(self, context: Context, event: Op) -> Generator:
-        bit = context.bit(context.thread(event.process))
+        bit = context.get_thread_bit(context.get_thread_of_process(event.process))
         for index, mask in enumerate(self._compute_thread_masks(context)):
             if mask & bit:
-                source = self.sources[index].update(context.narrow(mask), event)
+                source = self.sources[index].update(context.restrict_to_threads(mask), event)
                 return msgspec.structs.replace(
                     self, sources=replace_generator_at(self.sources, index, source)
                 )

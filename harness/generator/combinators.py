@@ -285,7 +285,9 @@ class _IndependentlySeededGenerator(GeneratorWrapper, frozen=True):
     position: int
 
     def op(self, context: Context) -> Step:
-        step = self.source.op(context.using(context.streams.at(self.name, self.position)))
+        step = self.source.op(
+            context.with_random_stream(context.streams.seek_stream(self.name, self.position))
+        )
         return (
             (step[0], _IndependentlySeededGenerator(step[1], self.name, self.position + 1))
             if isinstance(step, tuple)

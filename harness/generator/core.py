@@ -94,7 +94,7 @@ class Streams:
         self._bases: dict[str, int] = {}
         self._stream = _SplitMix64(0)
 
-    def at(self, name: str, position: int) -> Random:
+    def seek_stream(self, name: str, position: int) -> Random:
         """Return the random stream `name`, moved to `position`. The same arguments always give the same
         numbers.
 
@@ -106,6 +106,9 @@ class Streams:
             base = self._bases[name] = Random(f"{self.seed}/{name}").getrandbits(64)
         self._stream.seek(base + position)
         return self._stream
+
+    # The names of earlier releases.
+    at = seek_stream
 
 
 class Context(msgspec.Struct, frozen=True, gc=False):
@@ -138,7 +141,7 @@ class Context(msgspec.Struct, frozen=True, gc=False):
             Streams(seed),
         )
 
-    def narrow(self, mask: int) -> Context:
+    def restrict_to_threads(self, mask: int) -> Context:
         """Return a copy of the context that is restricted to the threads in the bit mask `mask`."""
         return Context(
             self.time,
@@ -150,27 +153,27 @@ class Context(msgspec.Struct, frozen=True, gc=False):
             self.streams,
         )
 
-    def using(self, stream: Random) -> Context:
+    def with_random_stream(self, stream: Random) -> Context:
         """Return a copy of the context that draws its random numbers from `stream`."""
         return Context(
             self.time, self.concurrency, self.threads, self.free, self.processes, stream, self.streams
         )
 
-    def at(self, time: int) -> Context:
+    def with_time(self, time: int) -> Context:
         """Return a copy of the context with its time set to `time`."""
         return Context(
             time, self.concurrency, self.threads, self.free, self.processes, self.random, self.streams
         )
 
-    def busy(self, thread: Thread) -> Context:
+    def with_thread_busy(self, thread: Thread) -> Context:
         """Return a copy of the context in which the thread is busy."""
-        return msgspec.structs.replace(self, free=self.free & ~self.bit(thread))
+        return msgspec.structs.replace(self, free=self.free & ~self.get_thread_bit(thread))
 
-    def freed(self, thread: Thread) -> Context:
+    def with_thread_free(self, thread: Thread) -> Context:
         """Return a copy of the context in which the thread is free."""
-        return msgspec.structs.replace(self, free=self.free | self.bit(thread))
+        return msgspec.structs.replace(self, free=self.free | self.get_thread_bit(thread))
 
-    def crashed(self, thread: Thread) -> Context:
+    def with_new_process(self, thread: Thread) -> Context:
         """Return a copy of the context in which the thread runs a new process, as it must after an operation
         with an unknown outcome (`info`).
 
@@ -184,15 +187,15 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         processes[thread] = process + self.concurrency
         return msgspec.structs.replace(self, processes=tuple(processes))
 
-    def bit(self, thread: Thread) -> int:
+    def get_thread_bit(self, thread: Thread) -> int:
         """Return the bit mask that contains only this thread."""
         return 1 << self.concurrency if isinstance(thread, str) else 1 << thread
 
-    def thread(self, process: int | str) -> Thread:
+    def get_thread_of_process(self, process: int | str) -> Thread:
         """Return the thread on which a process runs or ran."""
         return process if isinstance(process, str) else process % self.concurrency
 
-    def names(self, mask: int) -> Iterator[Thread]:
+    def iter_threads_in_mask(self, mask: int) -> Iterator[Thread]:
         """Yield the threads in a mask, in ascending order, with the nemesis last."""
         while mask:
             lowest = mask & -mask
@@ -218,7 +221,7 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         thread = process % self.concurrency
         return bool(self.free & (1 << thread)) and self.processes[thread] == process
 
-    def some_free_process(self) -> int | str | None:
+    def choose_free_process(self) -> int | str | None:
         """Return a free process chosen uniformly at random, or None if all are busy."""
         free = self.free
         if not free:
@@ -227,6 +230,18 @@ class Context(msgspec.Struct, frozen=True, gc=False):
             for _ in range(int(self.random.random() * free.bit_count())):
                 free &= free - 1
         return self.processes[(free & -free).bit_length() - 1]
+
+    # The names of earlier releases.
+    at = with_time
+    narrow = restrict_to_threads
+    using = with_random_stream
+    busy = with_thread_busy
+    freed = with_thread_free
+    crashed = with_new_process
+    bit = get_thread_bit
+    thread = get_thread_of_process
+    names = iter_threads_in_mask
+    some_free_process = choose_free_process
 
 
 class Generator(Protocol):
@@ -259,7 +274,7 @@ def fill(operation: Operation, context: Context) -> Operation | Pending:
     """Fill in the operation's process and time. Return PENDING if no suitable process is free."""
     process = operation.process
     if process is None:
-        process = context.some_free_process()
+        process = context.choose_free_process()
         if process is None:
             return PENDING
     elif not context.is_free(process):
@@ -316,7 +331,7 @@ def _has_context_parameter(function: Callable[..., Any]) -> bool:
     return bool(required)
 
 
-class Exhausted(msgspec.Struct, frozen=True):
+class ExhaustedGenerator(msgspec.Struct, frozen=True):
     """A generator with no operations."""
 
     def op(self, context: Context) -> Step:
@@ -326,7 +341,7 @@ class Exhausted(msgspec.Struct, frozen=True):
         return self
 
 
-EXHAUSTED = Exhausted()
+EXHAUSTED = ExhaustedGenerator()
 
 
 class SingleOperationGenerator(msgspec.Struct, frozen=True):

@@ -78,7 +78,9 @@ class Simulation:
     def _start_operation(self, operation: Operation) -> None:
         process, time = operation.process, operation.time
         assert process is not None and time is not None
-        self.context = self.context.at(time).busy(self.context.thread(process))
+        self.context = self.context.with_time(time).with_thread_busy(
+            self.context.get_thread_of_process(process)
+        )
         if operation.kind == "invoke":
             kind: OpType = "info" if process == NEMESIS else "invoke"
             invocation = Op(0, time, kind, process, operation.f, operation.key, operation.value)
@@ -90,11 +92,11 @@ class Simulation:
             heapq.heappush(self._in_flight, (until, next(self._order), None, process))
 
     def _finish_operation(self, time: int, _order: int, completion: Op | None, process: int | str) -> None:
-        thread = self.context.thread(process)
-        self.context = self.context.at(time).freed(thread)
+        thread = self.context.get_thread_of_process(process)
+        self.context = self.context.with_time(time).with_thread_free(thread)
         if completion is not None:
             if completion.type == "info":
-                self.context = self.context.crashed(thread)
+                self.context = self.context.with_new_process(thread)
             self._record_event(completion)
 
     def _record_event(self, event: Op) -> None:

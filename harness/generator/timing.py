@@ -129,7 +129,7 @@ class _TimedRotationGenerator(msgspec.Struct, frozen=True):
                 window_end += duration
                 if time < window_end:
                     break
-            step = self.sources[current].op(context.at(time))
+            step = self.sources[current].op(context.with_time(time))
             if not isinstance(step, tuple):
                 # The source keeps its turn, whether it is exhausted or waits for an event.
                 if step is PENDING:

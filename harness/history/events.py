@@ -36,7 +36,7 @@ from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, format_truncated_repr
 from splitbrain.harness.history.roles import (
     EVENT,
-    Fields,
+    FieldRoles,
     format_warning_for_ok_records_with_errors,
     is_record,
     normalize_keyword,
@@ -72,7 +72,7 @@ def build_history(records: Records, options: ReadOptions) -> History:
         return History([], source=records.path, warnings=records.notes)
     operations.merge_porcupine_calls_and_returns(records)
     operations.flatten_nested_fields(records, options)
-    fields = Fields(records, options)
+    fields = FieldRoles(records, options)
     table = (
         operations.build_event_table(fields)
         if operations.has_operation_records(fields)
@@ -123,7 +123,7 @@ def _check_records_are_maps(records: Records, options: ReadOptions) -> None:
                 records.notes.append(f"{records.path}:{line}: not an event, and skipped: a map of {names}")
 
 
-def _build_table(fields: Fields) -> EventTable:
+def _build_table(fields: FieldRoles) -> EventTable:
     """Convert records that each describe one event to a table of events."""
     records = fields.records
     type_ = _read_event_types(fields)
@@ -171,7 +171,7 @@ def _build_table(fields: Fields) -> EventTable:
     return table
 
 
-def _read_event_types(fields: Fields) -> list[str]:
+def _read_event_types(fields: FieldRoles) -> list[str]:
     names = fields.find_unassigned_fields("type")
     column = (
         fields.read_column("type")

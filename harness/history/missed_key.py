@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness.history import NEMESIS
-from splitbrain.harness.history.roles import IGNORABLE_FIELDS, Fields
+from splitbrain.harness.history.roles import IGNORABLE_FIELDS, FieldRoles
 from splitbrain.harness.history.table import EventTable
 
 _SAMPLE_EVENTS = 10_000
@@ -22,7 +22,7 @@ _OBJECT = re.compile(r"(?:input\.)?(?:.*key|item|entry|row|path|account|resource
 """Such a field may be the key even if each process keeps to one value."""
 
 
-def refuse_unrecognised_key_field(fields: Fields, table: EventTable) -> None:
+def refuse_unrecognised_key_field(fields: FieldRoles, table: EventTable) -> None:
     """Raise BrokenHistory if the events have no key, but an unrecognised field looks like one.
 
     Ignoring that field would check several objects as one, and report a false violation.

@@ -21,7 +21,7 @@ from splitbrain.harness.history import NEMESIS, edn
 from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
 from splitbrain.harness.history.roles import (
     OPERATION,
-    Fields,
+    FieldRoles,
     format_warning_for_ok_records_with_errors,
     normalize_keyword,
     normalize_name,
@@ -155,7 +155,7 @@ def _extract_etcd_value(value: Any) -> Any:
     return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
 
 
-def has_operation_records(fields: Fields) -> bool:
+def has_operation_records(fields: FieldRoles) -> bool:
     """Return whether each record is a whole operation with a start and an end."""
     for role in ("start", "end"):
         if not fields.has_role(role) and not fields.find_unassigned_fields(OPERATION[role]):
@@ -164,7 +164,7 @@ def has_operation_records(fields: Fields) -> bool:
     return all(fields.parse_event_type(one) != "invoke" for one in types)
 
 
-def build_event_table(fields: Fields) -> EventTable:
+def build_event_table(fields: FieldRoles) -> EventTable:
     """Convert records of whole operations to a table with an invocation and a completion for each.
 
     The events are not yet sorted by time. Raises BrokenHistory, LimitExceeded.
@@ -204,7 +204,7 @@ def build_event_table(fields: Fields) -> EventTable:
     return table
 
 
-def _extract_start_and_end_times(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+def _extract_start_and_end_times(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any], list[Any]]:
     """Return two lists: each operation's start time, and its end time or None, in nanoseconds."""
     starts, ends = fields.read_column("start"), fields.read_column("end")
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
@@ -221,7 +221,7 @@ def _extract_start_and_end_times(fields: Fields, warnings: list[str]) -> tuple[l
     return starts, ends
 
 
-def _translate_function_codes_to_names(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
+def _translate_function_codes_to_names(fields: FieldRoles, f: list[Any], warnings: list[str]) -> list[Any]:
     """Replace numeric function codes by names, such as 0 by "get", as Porcupine's example models define them.
 
     Raises BrokenHistory if the records have numeric codes but fit none of those models.
@@ -242,7 +242,7 @@ def _translate_function_codes_to_names(fields: Fields, f: list[Any], warnings: l
 
 
 def _determine_outcomes(
-    fields: Fields, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
+    fields: FieldRoles, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
 ) -> list[str]:
     """Return the outcome of each operation: "ok", "fail" or "info" (unknown).
 
@@ -286,7 +286,7 @@ def _determine_outcomes(
     return outcomes
 
 
-def _extract_arguments_and_results(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
+def _extract_arguments_and_results(fields: FieldRoles, f: list[Any]) -> tuple[list[Any], list[Any]]:
     """Return the value of each invocation and of each completion."""
     kv = is_kv_workload(set(f), fields.options)
     arguments, results, olds, news = (
@@ -315,7 +315,7 @@ def _extract_arguments_and_results(fields: Fields, f: list[Any]) -> tuple[list[A
     return arguments, results
 
 
-def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
+def _assign_processes(fields: FieldRoles, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
     """Return a process for each operation. If operations of one client overlap, they get separate
     processes.
     """

@@ -194,7 +194,7 @@ def suggest_type_option(value: Any) -> str:
     return f"say what it means, as in --type=ok={shlex.quote(ascii(format_field_list([value]))[1:-1])}"
 
 
-class Fields:
+class FieldRoles:
     """A mapping from the field names in a file to their roles, and access to their values.
 
     A role is the meaning of a field. For example, a field named "client" has the role "process".

@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness.history import BrokenHistory, csv_text, times
 from splitbrain.harness.history.records import ReadOptions, format_truncated_repr
-from splitbrain.harness.history.roles import Fields, normalize_keyword
+from splitbrain.harness.history.roles import FieldRoles, normalize_keyword
 
 _KV = frozenset({"get", "put", "append"})
 _BUILT_IN_FUNCTIONS = _KV | {
@@ -73,7 +73,7 @@ class EventTable:
         self.warnings.append(f"{self.path}: {text}")
 
 
-def read_parsed_column(fields: Fields, role: str) -> list[Any]:
+def read_parsed_column(fields: FieldRoles, role: str) -> list[Any]:
     """Return each record's value for a standard field such as "key", whatever the file calls that field.
 
     The text of CSV cells is parsed, so "7" becomes 7. Raises BrokenHistory, LimitExceeded.
@@ -97,7 +97,7 @@ def read_parsed_column(fields: Fields, role: str) -> list[Any]:
     return column
 
 
-def read_string_column(fields: Fields, role: str) -> list[Any]:
+def read_string_column(fields: FieldRoles, role: str) -> list[Any]:
     """Return each record's value for a standard field such as "value", without parsing the text of CSV cells.
 
     The `kv` model needs this, because its values are strings even if they look like numbers. An empty cell
@@ -114,7 +114,7 @@ def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:
 
 
 def parse_timestamps(
-    fields: Fields, role: str, column: Sequence[Any], warnings: list[str]
+    fields: FieldRoles, role: str, column: Sequence[Any], warnings: list[str]
 ) -> list[int | None]:
     """Convert the values of the time field `role`, given in `column`, to nanoseconds.
 

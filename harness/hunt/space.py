@@ -214,7 +214,7 @@ def _select_settings_to_vary(
     """
     drawn: dict[str, Sequence[str]] = {}
     left_out: dict[str, str] = {}
-    taken = {name.lstrip("-") for name in test.options.upgraded().extra or {}}
+    taken = {name.lstrip("-") for name in test.options.apply_upgrade().extra or {}}
     for setting in declared.settings:
         names, values = [setting.name, *setting.aliases], [str(one) for one in setting.values]
         if taken.intersection(names):
@@ -235,6 +235,9 @@ def _select_settings_to_vary(
 def _is_setting_accepted(test: Test, name: str, setting: str) -> bool:
     options = replace(test.options, extra={**(test.options.extra or {}), name: setting})
     try:
-        return get_unknown_setting_error(test.system, name) is None and test.system.missing(options) is None
+        return (
+            get_unknown_setting_error(test.system, name) is None
+            and test.system.find_setup_problem(options) is None
+        )
     except OSError:  # the agent cannot be run, which the first trial reports
         return False

@@ -100,7 +100,7 @@ def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
     """
     runs = [run for night in nights for run in night.runs]
     numbers: dict[tuple[str, ...], int] = {}
-    series = np.array([numbers.setdefault(run.series, len(numbers)) for run in runs], np.int64)
+    series = np.array([numbers.setdefault(run.comparison_key, len(numbers)) for run in runs], np.int64)
     hits: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
     for at, run in enumerate(runs):
         for symptom in run.symptoms:

@@ -111,7 +111,7 @@ _Runs = Mapping[tuple[str, ...], Sequence[RunSummary]]
 def _group_by_series(runs: Sequence[RunSummary]) -> _Runs:
     found: defaultdict[tuple[str, ...], list[RunSummary]] = defaultdict(list)
     for run in runs:
-        found[run.series].append(run)
+        found[run.comparison_key].append(run)
     return found
 
 

@@ -66,7 +66,7 @@ class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
         return self.run.rpartition("/")[2]
 
     @property
-    def series(self) -> tuple[str, str, str, str, str]:
+    def comparison_key(self) -> tuple[str, str, str, str, str]:
         """The key that comparable runs share: system, world, workload, nemesis and options."""
         return self.system, self.world, self.workload, self.nemesis, self.options
 

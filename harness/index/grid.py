@@ -73,7 +73,7 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
     earlier: defaultdict[_Series, list[RunSummary]] = defaultdict(list)
     for night in nights[-LOOKED_BACK:]:
         for run in night.runs:
-            (tonight if night is nights[-1] else earlier)[run.series].append(run)
+            (tonight if night is nights[-1] else earlier)[run.comparison_key].append(run)
     waiting = _index_entries_by_series(planned) if planned is not None else {}
     places = dict.fromkeys([*tonight, *waiting, *earlier])
     cells = {

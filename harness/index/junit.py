@@ -24,7 +24,7 @@ def format_junit(view: NightView) -> str:
     """Return the contents of junit.xml."""
     suite = Element("testsuite", name="splitbrain")
     if view.nights:
-        suite.set("timestamp", view.nights[-1].began.isoformat())
+        suite.set("timestamp", view.nights[-1].start_time.isoformat())
     names: Counter[str] = Counter()
     for run in view.runs:
         _add_test_case(suite, run, names)

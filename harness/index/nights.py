@@ -72,7 +72,7 @@ class Night:
     runs: list[RunSummary] = field(default_factory=list)
 
     @property
-    def began(self) -> datetime:
+    def start_time(self) -> datetime:
         return parse_timestamp(self.name)
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from splitbrain.harness.night.fork_server import ForkServer
 from splitbrain.harness.night.process import FixedLocalPool, LocalWorkerProcess
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.workers import capacity, load
 
 LOAD_MAX = 0.75
@@ -67,12 +67,12 @@ class AdaptiveLocalPool:
             and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
         )
 
-    def start_worker(self, job: Job, output: Path) -> LocalWorkerProcess:
+    def start_worker(self, job: EntryJob, output: Path) -> LocalWorkerProcess:
         self._workers.append(self._spawn_process(job, output))
         self._last_start = load.sample_cpu_counters().seconds
         return self._workers[-1]
 
-    def _spawn_process(self, job: Job, output: Path) -> LocalWorkerProcess:
+    def _spawn_process(self, job: EntryJob, output: Path) -> LocalWorkerProcess:
         if sys.platform == "linux":  # the system libraries of macOS do not survive a fork
             self._server = self._server or ForkServer(job.entry.system, job.entry.world, self._workloads)
             with suppress(OSError):

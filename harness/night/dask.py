@@ -25,7 +25,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.night.process import LocalWorkerProcess, mark_interrupted_if_running
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import dask
 
@@ -59,7 +59,7 @@ class DaskWorkerPool:
         """Return how many plan entries may run at once: one per Dask worker thread, and at least 1."""
         return dask.count_worker_threads(self._client)
 
-    def start_worker(self, job: Job, output: Path) -> RemoteWorker:
+    def start_worker(self, job: EntryJob, output: Path) -> RemoteWorker:
         return RemoteWorker(self._client, job)
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class DaskWorkerPool:
 class RemoteWorker:
     """A handle on the Dask task that runs one plan entry. Implements `harness.night.process.Worker`."""
 
-    def __init__(self, client: Any, job: Job) -> None:
+    def __init__(self, client: Any, job: EntryJob) -> None:
         self._root = Path(job.store)
         self._died: str | None = None
         reading, self._writing = os.pipe()
@@ -173,13 +173,13 @@ def _check_path_stays_inside(name: str) -> str:
 
 
 def _run_job(asked: bytes) -> bytes:
-    """Run one job on a Dask worker. `asked` is the `Job` as JSON. Return the `DaskJobResult` as
+    """Run one job on a Dask worker. `asked` is the `EntryJob` as JSON. Return the `DaskJobResult` as
     MessagePack."""
     from distributed import get_worker
 
     worker: Any = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
-    job = msgspec.json.decode(asked, type=Job)
+    job = msgspec.json.decode(asked, type=EntryJob)
     entry = job.entry
     with TemporaryDirectory(prefix="splitbrain-") as name:
         root = Path(name) / "store"

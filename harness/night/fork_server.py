@@ -160,7 +160,7 @@ def _preload_modules(system: str, world: str, workloads: Sequence[str]) -> None:
     if ":" not in system:
         registry.create_system(system)
     if world == "netns":
-        registry.create_world(world).missing()  # the result of the probe is cached
+        registry.create_world(world).find_setup_problem()  # the result of the probe is cached
 
 
 def _fork_and_monitor_worker(main: Callable[[], None], descriptors: Sequence[int]) -> None:

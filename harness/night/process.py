@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.harness.night.fork_server import ForkServer
 from splitbrain.harness.night.import_path import build_worker_environment
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.options import SIMULATED_WORLD
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import capacity
@@ -60,7 +60,7 @@ class WorkerPool(Protocol):
         """Return how many entries may run at once."""
         ...
 
-    def start_worker(self, job: Job, output: Path) -> Worker:
+    def start_worker(self, job: EntryJob, output: Path) -> Worker:
         """Start a worker for the job. `output` is the file for its standard error. Raises OSError."""
         ...
 
@@ -80,14 +80,14 @@ class FixedLocalPool:
     def count_slots(self) -> int:
         return self._room
 
-    def start_worker(self, job: Job, output: Path) -> LocalWorkerProcess:
+    def start_worker(self, job: EntryJob, output: Path) -> LocalWorkerProcess:
         return LocalWorkerProcess(job, output)
 
 
 class LocalWorkerProcess:
     """A worker process on this machine. Implements `Worker`."""
 
-    def __init__(self, job: Job, output: Path, server: ForkServer | None = None) -> None:
+    def __init__(self, job: EntryJob, output: Path, server: ForkServer | None = None) -> None:
         self._output = output
         self.has_ended = False
         with output.open("wb") as file:

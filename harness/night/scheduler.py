@@ -33,7 +33,7 @@ from typing import TextIO
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.process import Worker, WorkerPool, mark_interrupted_if_running
-from splitbrain.harness.night.work import Job, TrialContext
+from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.night import EntryRecord, RecordWriter
@@ -182,7 +182,7 @@ class Scheduler:
             entry.state = "running"
             self._save_after_entry_change(entry)
             output = self._writer.folder / "output" / f"{number}.txt"
-            job = Job(
+            job = EntryJob(
                 entry=entry,
                 store=str(self._root),
                 seconds=self.compute_remaining_seconds(),

@@ -14,9 +14,9 @@ Rules
 5. A hunt's trial is one run in any world. If it fails with a symptom that is new to the hunt, it is rerun a
    few times, and only then are its nodes' disks kept. A run that passes keeps only its records.
 
-The protocol is lines of JSON on the standard streams. The worker reads a `Job`, writes the entry after each
-change, and reads an empty line as the acknowledgement. If its standard input closes, the scheduler is dead,
-and the worker kills itself and its cluster. All other output goes to standard error.
+The protocol is lines of JSON on the standard streams. The worker reads an `EntryJob`, writes the entry after
+each change, and reads an empty line as the acknowledgement. If its standard input closes, the scheduler is
+dead, and the worker kills itself and its cluster. All other output goes to standard error.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
 
 
-class Job(msgspec.Struct, kw_only=True):
+class EntryJob(msgspec.Struct, kw_only=True):
     """A request to a worker: the plan entry to run, the store for its results, and the remaining time."""
 
     entry: EntryRecord
@@ -78,7 +78,7 @@ class Job(msgspec.Struct, kw_only=True):
 class EntryRunner:
     """A worker's execution of one entry of a night's plan. It reports each change through `send_update`."""
 
-    def __init__(self, job: Job, send_update: Callable[[EntryRecord], None]) -> None:
+    def __init__(self, job: EntryJob, send_update: Callable[[EntryRecord], None]) -> None:
         self.entry = job.entry
         self._root = Path(job.store)
         self._options = plan.parse_entry_options(job.entry, self._root)
@@ -235,7 +235,9 @@ class EntryRunner:
     def _run_simulated_entry(self) -> None:
         common = sweep.SweepPlan.from_options(self._options, [self.entry.workload])
         failed = self._find_failing_seed(common)
-        swept = common.record(self.entry.workload, self.entry.seed if failed is None else failed.result.seed)
+        swept = common.build_test_record(
+            self.entry.workload, self.entry.seed if failed is None else failed.result.seed
+        )
         again = msgspec.structs.replace(
             swept, started=store.format_current_time(), command=rerun.build_rerun_command(swept)
         )
@@ -317,8 +319,8 @@ def _explain_aborted_run(results: Results) -> str | None:
 
 
 def main() -> None:
-    """Run a worker process: read one `Job` from standard input, run it, and write its updates to standard
-    output.
+    """Run a worker process: read one `EntryJob` from standard input, run it, and write its updates to
+    standard output.
     """
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job ignores it
     import_path.restore_user_pythonpath()
@@ -326,7 +328,7 @@ def main() -> None:
     os.dup2(2, 1)
     # Unbuffered, because Python cannot exit while a daemon thread holds the lock of a buffer.
     orders = os.fdopen(os.dup(0), "rb", buffering=0)
-    job = msgspec.json.decode(orders.readline(), type=Job)
+    job = msgspec.json.decode(orders.readline(), type=EntryJob)
     written: SimpleQueue[bytes] = SimpleQueue()
     over = threading.Event()
     threading.Thread(target=_read_acknowledgements, args=(orders, written, over), daemon=True).start()

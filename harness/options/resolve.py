@@ -60,7 +60,7 @@ def _find_missing_real_world_dependency() -> str | None:
     """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
     from splitbrain.harness import registry
 
-    return registry.create_world(REAL_WORLD).missing()
+    return registry.create_world(REAL_WORLD).find_setup_problem()
 
 
 def build_world(options: Options) -> World:
@@ -82,7 +82,7 @@ def find_named_hosts(options: Options) -> Sequence[str] | None:
     from splitbrain.harness.worlds import ConfigurableWorld
 
     chosen = build_world(options)
-    return chosen.places() if isinstance(chosen, ConfigurableWorld) else None
+    return chosen.list_configured_hosts() if isinstance(chosen, ConfigurableWorld) else None
 
 
 def is_using_running_cluster(options: Options) -> bool:

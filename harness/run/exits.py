@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from splitbrain.harness.run.problems import Problems
-from splitbrain.harness.systems import tail_of_log
+from splitbrain.harness.systems import format_log_tail
 from splitbrain.harness.worlds import Cluster, Exit
 
 
@@ -20,7 +20,7 @@ class CrashTracker:
         """Record an exit that happened `seconds` after the first operation."""
         if not exit_.expected:
             self._crashed_at.setdefault((exit_.node, exit_.status), seconds)
-            self._last_lines[exit_.node, exit_.status] = tail_of_log(cluster, exit_.node, 1).strip()
+            self._last_lines[exit_.node, exit_.status] = format_log_tail(cluster, exit_.node, 1).strip()
 
     def report_crashes(self, cluster: Cluster, problems: Problems) -> None:
         for exit_ in cluster.exits:
@@ -30,7 +30,7 @@ class CrashTracker:
         crashes = Counter((one.node, one.status) for one in cluster.exits if not (one.lost or one.expected))
         for (node, status), count in crashes.items():
             times = f" {count} times" if count > 1 else ""
-            line = tail_of_log(cluster, node, 1).strip()
+            line = format_log_tail(cluster, node, 1).strip()
             if cluster.running(node) or sum(one.node == node for one in cluster.exits) > count:
                 line = self._last_lines.get((node, status), line)  # a later process has written since
             message = f"{node} ended on its own{times}: {status} (log: {cluster.log(node)}) {line}"

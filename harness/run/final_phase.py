@@ -50,7 +50,7 @@ def build_final_operations(test: Test, running: Set[str]) -> Generator:
     source = test.workload.final_generator(test)
     if len(running) < len(test.nodes):
         source = gen.on_threads(
-            lambda thread: isinstance(thread, int) and test.node(thread) in running, source
+            lambda thread: isinstance(thread, int) and test.get_node_of_thread(thread) in running, source
         )
     return _limit_rate(test, source)
 
@@ -61,7 +61,7 @@ def build_final_operations_for_clientless_nodes(test: Test, running: Set[str]) -
     These nodes are not yet known to have recovered, so each is first probed until it responds.
     """
     threads = {test.nodes.index(node) for node in list_nodes_without_clients(test) if node in running}
-    probe = test.workload.probe()
+    probe = test.workload.make_probe_operation()
     # A node that may refuse every probe is asked once.
     probes = gen.each_thread(
         probe if isinstance(test.system, MayRejectReadinessProbes) else gen.until_ok(gen.repeat(probe))

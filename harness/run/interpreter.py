@@ -168,7 +168,7 @@ class Interpreter:
             self._inboxes = {name: self._loop.create_future() for name in names}
             for name in names:
                 self._start_worker(name)
-        self._context = self._context.using(Random(f"{self._seed}/{purpose}"))
+        self._context = self._context.with_random_stream(Random(f"{self._seed}/{purpose}"))
         self._generator = validate(lift(source))
         self._deadline, self._stop_when, self._ending = deadline, stop_when, False
         self._awaited = self._everyone if await_clients else self._context.nemesis_mask
@@ -245,7 +245,7 @@ class Interpreter:
                 if self._deadline is not None and now >= self._deadline:
                     self._start_draining()
                     return
-                context = self._context = self._context.at(now)
+                context = self._context = self._context.with_time(now)
                 step = self._generator.op(context)
                 if step is None:
                     self._start_draining()
@@ -292,7 +292,7 @@ class Interpreter:
     def _begin_operation(self, operation: Operation) -> None:
         process = operation.process
         assert process is not None
-        thread = self._context.thread(process)
+        thread = self._context.get_thread_of_process(process)
         if operation.kind == "invoke":
             node = None if isinstance(thread, str) else self._nodes[thread]
             kind: OpType = "info" if isinstance(thread, str) else "invoke"
@@ -301,11 +301,11 @@ class Interpreter:
                 kind, process, operation.f, operation.key, operation.value, None, node
             )
             self._acted[process == NEMESIS] = event.time
-            self._context = self._context.busy(thread)
+            self._context = self._context.with_thread_busy(thread)
             self._inboxes[thread].set_result(operation)
             self._generator = self._generator.update(self._context, event)
             return
-        self._context = self._context.busy(thread)
+        self._context = self._context.with_thread_busy(thread)
         if operation.kind == "log":
             _log.info("%s", operation.value)
         seconds = operation.value / 1e9 if operation.kind == "sleep" else 0.0
@@ -314,7 +314,7 @@ class Interpreter:
     def _end_sleep_operation(self, thread: Thread) -> None:
         """End the `sleep` or `log` operation of a thread, and mark the thread as free."""
         self._sleeps.pop(thread).cancel()
-        self._context = self._context.freed(thread)
+        self._context = self._context.with_thread_free(thread)
         self._on_thread_freed()
 
     def _record_completion(
@@ -327,13 +327,13 @@ class Interpreter:
         event = self._recorder.record(kind, process, operation.f, operation.key, value, error, node)
         if process == NEMESIS:
             self._acted[True] = event.time
-        context = self._context.at(event.time)
+        context = self._context.with_time(event.time)
         if process in self._overdue:
             self._overdue.remove(process)
         else:
-            context = context.freed(thread)
+            context = context.with_thread_free(thread)
             if kind == "info":
-                context = context.crashed(thread)
+                context = context.with_new_process(thread)
         self._context = context
         try:
             self._generator = self._generator.update(context, event)
@@ -439,7 +439,7 @@ class Interpreter:
             return
         assert operation.process is not None
         self._overdue.add(operation.process)
-        self._context = self._context.crashed(thread).freed(thread)
+        self._context = self._context.with_new_process(thread).with_thread_free(thread)
         self._start_worker(thread)
         self._on_thread_freed()
 

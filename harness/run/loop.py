@@ -59,7 +59,7 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Follower, Test
+from splitbrain.harness.test import OnlineChecker, Test
 from splitbrain.harness.worlds import (
     DEFAULT_PACKAGES,
     Cluster,
@@ -88,12 +88,12 @@ class Result:
 class Observer(Protocol):
     """A receiver of a run's phases and events. It is called on the event loop, so it must not block."""
 
-    def phase(self, name: str) -> None:
+    def on_phase(self, name: str) -> None:
         """Handle the start of a phase of the run. `name` may also be "stopping", after Ctrl-C, or
         "inspect"."""
         ...
 
-    def event(self, event: Op) -> None: ...
+    def on_event(self, event: Op) -> None: ...
 
 
 Inspect = Callable[[str, Cluster], Coroutine[Any, Any, None]]
@@ -106,7 +106,7 @@ async def run(
     directory: Path,
     observer: Observer,
     *,
-    followers: Sequence[Follower] = (),
+    followers: Sequence[OnlineChecker] = (),
     inspect: Inspect | None = None,
     crowding: CpuLoadMonitor | None = None,
 ) -> Result:
@@ -128,7 +128,7 @@ def run_synchronously(
     directory: Path,
     observer: Observer,
     *,
-    followers: Sequence[Follower] = (),
+    followers: Sequence[OnlineChecker] = (),
     inspect: Inspect | None = None,
     crowding: CpuLoadMonitor | None = None,
 ) -> Sequence[Problem]:
@@ -152,7 +152,7 @@ class _RunState:
         world: World,
         directory: Path,
         observer: Observer,
-        followers: Sequence[Follower],
+        followers: Sequence[OnlineChecker],
         inspect: Inspect | None,
         crowding: CpuLoadMonitor | None,
     ) -> None:
@@ -225,7 +225,7 @@ class _RunState:
         witnesses = [
             one for one in (cluster, self.test.system) if isinstance(one, protocol.ProtocolTraceSource)
         ]
-        if steps := [step for witness in witnesses for step in witness.steps()]:
+        if steps := [step for witness in witnesses for step in witness.list_protocol_events()]:
             began = asyncio.get_running_loop().time() - recorder.now() / 1e9
             try:
                 protocol.write(self.directory, steps, began)
@@ -234,7 +234,7 @@ class _RunState:
 
     def _begin_phase(self, phase: str) -> None:
         self.phase = phase
-        self.observer.phase(phase)
+        self.observer.on_phase(phase)
 
     async def _pause_for_inspection(self, cluster: Cluster) -> None:
         """If the run found a violation, pause it so that the user can inspect the cluster in its current
@@ -296,13 +296,13 @@ class _RunState:
     # --- Failures and interruptions ------------------------------------------------------------------
 
     def _on_event(self, event: Op) -> None:
-        self.observer.event(event)
+        self.observer.on_event(event)
         if self.phases is not None:
             self.phases.on_event(event)
         if event.error is not None and self.errors.get(event.f) != UNSUPPORTED:
             self.errors[event.f] = event.error
         for follower in self.followers:
-            violation = follower.event(event)
+            violation = follower.check_event(event)
             if violation is not None:
                 self.followers = ()
                 self._on_violation(f"event {violation.event}: {violation.summary}")
@@ -336,7 +336,7 @@ class _RunState:
             if self.phases is None or self.problems.has_kind("interrupted"):
                 task.cancel()
                 return
-            self.observer.phase("stopping")
+            self.observer.on_phase("stopping")
             self.problems.add("interrupted", "stopped by Ctrl-C before its time was over")
             self.phases.stop()
 

@@ -57,7 +57,7 @@ class PhaseRunner:
             concurrency=test.concurrency,
             seed=test.seed,
             operation_timeout=test.operation_timeout,
-            waits=test.workload.waits,
+            waits=test.workload.get_blocking_seconds,
             recorder=recorder,
             node=test.node,
             open_client=lambda node: test.workload.open(test, cluster, node),

@@ -17,7 +17,7 @@ from splitbrain.harness.faults.timeline import meant
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.kernels.cache import HEARD, done
 from splitbrain.harness.run.loop import Observer
-from splitbrain.harness.test import Mark
+from splitbrain.harness.test import FaultChartStyle
 
 _PLAIN_SECONDS = 5.0
 _STYLES = {"ok": "green", "fail": "yellow", "info": "magenta"}
@@ -30,7 +30,7 @@ def _join_status_parts(parts: Mapping[str, Text]) -> Text:
 class ProgressDisplay:
     """The progress display of one run. Implements `harness.run.loop.Observer`."""
 
-    def __init__(self, name: str, marks: tuple[Mark, ...], file: TextIO) -> None:
+    def __init__(self, name: str, marks: tuple[FaultChartStyle, ...], file: TextIO) -> None:
         self._name = name
         self._starts = {f: mark.name for mark in marks for f in mark.start}
         self._stops = {f: mark.name for mark in marks for f in mark.stop}
@@ -44,7 +44,7 @@ class ProgressDisplay:
         """When the first operation began."""
         self._printed = 0.0
 
-    def phase(self, name: str) -> None:
+    def on_phase(self, name: str) -> None:
         if name == "stopping":
             self.print_line(
                 "Stopping: healing the faults and checking the history so far. "
@@ -57,7 +57,7 @@ class ProgressDisplay:
         """Print a line that stays on the screen, unlike the status line, which is redrawn."""
         self._console.print(line, soft_wrap=True, markup=False)
 
-    def event(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         if event.process == NEMESIS:
             self._update_active_faults(event)
             return
@@ -194,13 +194,13 @@ class PhaseRecorder:
         self._events = 0
         self._other = other
 
-    def phase(self, name: str) -> None:
+    def on_phase(self, name: str) -> None:
         self.first.setdefault(name, self._events)
         self.began.append((name, self._events, asyncio.get_running_loop().time()))
         if self._other is not None:
-            self._other.phase(name)
+            self._other.on_phase(name)
 
-    def event(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         self._events += 1
         if self._other is not None:
-            self._other.event(event)
+            self._other.on_event(event)

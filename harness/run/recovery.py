@@ -72,7 +72,7 @@ class RecoveryPhase:
             if self.problems.has_kind("interrupted")
             else gen.nanoseconds(test.workload.recovery_seconds(test))
         )
-        silent = {test.node(thread) for thread in range(test.concurrency)} - self.left_out
+        silent = {test.get_node_of_thread(thread) for thread in range(test.concurrency)} - self.left_out
 
         free = healed
         """When the clients began their normal operations."""
@@ -107,7 +107,7 @@ class RecoveryPhase:
 
         async def probe_unrecovered_nodes() -> None:
             """Repeat the workload's probe on each node that has not served a client yet, until it does."""
-            one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
+            one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.make_probe_operation())))
             paced = gen.stagger(
                 1 / test.rate, gen.on_threads(self._make_filter_for_threads_on_nodes(silent), one)
             )
@@ -202,4 +202,4 @@ class RecoveryPhase:
         return self.driver.now()
 
     def _make_filter_for_threads_on_nodes(self, nodes: Set[str]) -> Callable[[Thread], bool]:
-        return lambda thread: isinstance(thread, int) and self.test.node(thread) in nodes
+        return lambda thread: isinstance(thread, int) and self.test.get_node_of_thread(thread) in nodes

@@ -51,14 +51,16 @@ async def compare_replicas(
         ) -> None:
             try:
                 async with asyncio.timeout(stretch(_READ_TIMEOUT_SECONDS)):
-                    copies[node] = await system.copy(cluster, options, node)
+                    copies[node] = await system.read_local_replica(cluster, options, node)
             except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
                 silent[node] = str(error) or type(error).__name__
             except Exception as bug:  # a bug in the adapter
                 on_bug(f"asking {node} for its copy: {describe_exception(bug)}")
                 silent[node] = "the adapter failed"
 
-        homes = [system.replicas(one) for one in options.apart()]  # each datacenter has its own keys
+        homes = [
+            system.list_replica_nodes(one) for one in options.split_by_datacenter()
+        ]  # each datacenter has its own keys
         nodes = [node for home in homes for node in home]
         await asyncio.gather(*map(read_replica, nodes))
         known = [{node: copies[node] for node in home if node in copies} for home in homes]

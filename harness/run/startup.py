@@ -26,7 +26,7 @@ async def start_system(test: Test, cluster: Cluster) -> None:
     If the test uses a cluster that is already running, only wait.
     """
     system, options = test.system, test.options
-    if distances := options.distances():
+    if distances := options.compute_wan_latencies():
         await cluster.shape(distances)
     if not isinstance(cluster, ClusterOfExistingNodes):
         await _install_and_start_cluster(system, cluster, options)
@@ -38,7 +38,7 @@ async def start_system(test: Test, cluster: Cluster) -> None:
 async def _install_and_start_cluster(system: System, cluster: Cluster, options: Options) -> None:
     for step in ("install", "start"):
         await asyncio.gather(*(_call_adapter(system, step, cluster, options, node) for node in cluster.nodes))
-    await _call_adapter(system, "form", cluster, options)
+    await _call_adapter(system, "join_nodes_into_cluster", cluster, options)
 
 
 async def _call_adapter(system: System, step: str, *given: object) -> None:
@@ -66,7 +66,7 @@ async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: 
     Otherwise the client's error propagates, and the caller, `await_nodes`, tries again. `began` is the event
     loop's time at which the harness started to wait for the nodes.
     """
-    operation = test.workload.probe()
+    operation = test.workload.make_probe_operation()
     try:
         client = await test.workload.open(test, cluster, node)
         try:

@@ -20,7 +20,7 @@ def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> s
     The text ends with the failure that the scenario records. If `played`, a run of the scenario, is given,
     its summary and evidence are appended.
     """
-    lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.size()}"]
+    lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.describe_size()}"]
     if scenario.bug:
         lines.append(f"with the bug {scenario.bug}")
     if scenario.agent:

@@ -38,8 +38,10 @@ def replay(
     Raises StoreError, `registry.UnknownName`, or NemesisError if the world does not support one of the
     faults.
     """
-    test = scenario.test(world_name)
-    world: World = Sim(scenario.departed()) if world_name == Sim.name else registry.create_world(world_name)
+    test = scenario.build_test(world_name)
+    world: World = (
+        Sim(scenario.index_event_faults()) if world_name == Sim.name else registry.create_world(world_name)
+    )
     notes = []
     if world_name != Sim.name and scenario.departures:
         notes.append(
@@ -47,7 +49,7 @@ def replay(
         )
     if world_name != Sim.name:
         notes.append("a real world has its own timing: a failure may not come every time")
-    directory = store.create_run_directory(root, scenario.record(world_name).name).resolve()
+    directory = store.create_run_directory(root, scenario.build_test_record(world_name).name).resolve()
     with store.hold_run_lock(directory):
         results = _run_and_check(scenario, world_name, test, world, directory, trusted)
     index.refresh(directory.parents[1], sys.stderr)
@@ -80,7 +82,7 @@ def _run_and_check(
     file.write_bytes(encode(scenario))
     flags = [f"--world={world_name}", *(["--trust"] if trusted else [])]
     record = msgspec.structs.replace(
-        scenario.record(world_name),
+        scenario.build_test_record(world_name),
         started=store.format_current_time(),
         command=[*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )

@@ -144,16 +144,16 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
         return ",".join(sorted(kinds)) or "none"
 
-    def size(self) -> str:
+    def describe_size(self) -> str:
         """Describe the scenario's size, as in "3 nodes, 2 operations, 1 fault, 0 departures"."""
         parts = [(self.nodes, "node"), (len(self.operations), "operation"), (len(self.faults), "fault")]
         parts.append((len(self.departures), "departure"))
         return ", ".join(f"{count} {what}{'s' * (count != 1)}" for count, what in parts)
 
-    def record(self, world: str) -> TestRecord:
+    def build_test_record(self, world: str) -> TestRecord:
         """Return the record for a run of this scenario in `world`. Raises `registry.UnknownName`."""
         spec = Spec(
-            **self.shared(),
+            **self.get_base_fields(),
             seed=self.entropy,
             world=world,
             workload=self.workload,
@@ -170,10 +170,10 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             ),
         )
 
-    def test(self, world: str = "sim") -> Test:
+    def build_test(self, world: str = "sim") -> Test:
         """Build the test that replays this scenario. Raises `registry.UnknownName` or
         `nemesis.NemesisError`."""
-        test = build_test(self.record(world))
+        test = build_test(self.build_test_record(world))
         # An edited file may be out of order, and a generator waits for its first entry.
         operations = tuple(sorted(self.operations, key=attrgetter("at")))
         faults = [
@@ -195,12 +195,18 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=()),
         )
 
-    def departed(self) -> dict[tuple[str, int], EventFault]:
+    def index_event_faults(self) -> dict[tuple[str, int], EventFault]:
         """Return the scenario's packet and disk faults, keyed by (place, event number), for the simulator."""
         return {
             (one.place, one.number): EventFault(one.kind, round(one.delay_ms * MILLISECOND_NS))
             for one in self.departures
         }
+
+    # The names of earlier releases.
+    size = describe_size
+    record = build_test_record
+    test = build_test
+    departed = index_event_faults
 
 
 _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
@@ -418,7 +424,9 @@ def run_scenario(scenario: Scenario) -> RunResult:
     if scenario.world == Sim.name:
         return simulate(scenario)
     return _run_and_check(
-        scenario.test(scenario.world), scenario.record(scenario.world), registry.create_world(scenario.world)
+        scenario.build_test(scenario.world),
+        scenario.build_test_record(scenario.world),
+        registry.create_world(scenario.world),
     )
 
 
@@ -428,7 +436,9 @@ def simulate(scenario: Scenario) -> SimulatedRun:
     Raises KeyboardInterrupt after Ctrl-C, because the verdict of a partial run is not reproducible.
     """
     with disable_automatic_gc():
-        return _simulate_test(scenario.test(), scenario.record("sim"), scenario.departed())
+        return _simulate_test(
+            scenario.build_test(), scenario.build_test_record("sim"), scenario.index_event_faults()
+        )
 
 
 def simulate_seed(record: TestRecord) -> SimulatedRun:
@@ -507,7 +517,7 @@ def build_scenario_from_run(
     faults, left_out = extract_faults(history, course.heal_event)
     final = phases.first.get("final", len(history))
     return Scenario(
-        **record.shared(),
+        **record.get_base_fields(),
         failure=shown,
         world=record.world,
         workload=record.workload,

@@ -47,14 +47,14 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         fields = {name: value for name, value in given.items() if name in swept}
         return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
 
-    def record(self, workload: str, seed: int) -> TestRecord:
+    def build_test_record(self, workload: str, seed: int) -> TestRecord:
         """Build the `TestRecord` that describes the run of one workload with one seed.
 
         If the plan does not specify the request rate or a system setting, a random value is derived from the
         seed.
         """
         random = Random(f"{seed}/knobs")
-        knobs = registry.create_system(self.system).knobs(random)
+        knobs = registry.create_system(self.system).draw_random_settings(random)
         fields = msgspec.structs.asdict(self) | {
             "seed": seed,
             "world": SIMULATED_WORLD,
@@ -112,7 +112,7 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
     """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:
-        played = simulate_seed(plan.record(workload, seed))
+        played = simulate_seed(plan.build_test_record(workload, seed))
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"

@@ -62,7 +62,7 @@ class ProtocolEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 class ProtocolTraceSource(Protocol):
     """A cluster or an adapter that traces its nodes' protocol events, such as Raft messages and elections."""
 
-    def steps(self) -> Sequence[Mapping[str, Any]]:
+    def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:
         """Return the protocol events so far, each as a mapping with the fields of `ProtocolEvent`.
 
         Their times are readings of the event loop's clock.

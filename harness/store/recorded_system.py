@@ -40,8 +40,10 @@ class RecordedSystem(System):
 class RecordedReplicatedSystem(RecordedSystem):
     """A `RecordedSystem` adapter for a run in which the replicas were compared."""
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return ()
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         raise SetupError(f"{self.name} was rebuilt from a stored run, and has no replicas to read")

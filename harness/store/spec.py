@@ -25,7 +25,7 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     agent: list[str] | None = None
     """The command that runs in place of the system's own agent."""
     bug: str = ""
-    """The known bug to put into the system, one of `System.bugs`."""
+    """The known bug to put into the system, one of `System.list_deliberate_bugs`."""
     reads: Reads = "consistent"
     datacenters: int = 1
     wan_latency: float = 0.0
@@ -44,11 +44,12 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     speed: Annotated[int, msgspec.Meta(ge=1, le=SPEED_MAX)] = 1
     """How many seconds pass in the cluster per real second. All other times are the cluster's."""
 
-    def shared(self) -> dict[str, Any]:
-        """Return the fields that `BaseSpec` defines as a dict, as in `Scenario(**spec.shared(), ...)`."""
+    def get_base_fields(self) -> dict[str, Any]:
+        """Return the fields that `BaseSpec` defines as a dict, as in
+        `Scenario(**spec.get_base_fields(), ...)`."""
         return {name: getattr(self, name) for name in BaseSpec.__struct_fields__}
 
-    def options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
+    def build_system_options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
         """Build the `Options` that are passed to the system's adapter, for a cluster of `nodes`.
 
         Set `adopted` if the cluster is already running because another tool started it.
@@ -66,6 +67,10 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
             wan_latency=self.wan_latency,
             speed=self.speed,
         )
+
+    # The names of earlier releases.
+    shared = get_base_fields
+    options = build_system_options
 
 
 class Spec(BaseSpec, frozen=True, kw_only=True):

@@ -20,6 +20,7 @@ from itertools import permutations
 from random import Random
 from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
+from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, Link, SetupError, Shape
 
@@ -53,7 +54,7 @@ class Options:
     """The command that replaces the system's default program (`--agent`), for example to run another
     version."""
     bug: str = ""
-    """The name of the bug to plant, from `System.bugs`; empty for none."""
+    """The name of the bug to plant, from `System.list_deliberate_bugs`; empty for none."""
     extra: Mapping[str, str] | None = None
     """The system's own settings (`--setting=NAME=VALUE`). `System.settings` lists the valid names."""
     upgrade_to: Sequence[str] = ()
@@ -61,7 +62,8 @@ class Options:
     "name=value" settings that override `extra`."""
     adopted: bool = False
     """Whether the system was already running before the run. If so, the harness does not call `install`,
-    `start` or `form`, and the promises must not depend on a setting that those methods would make."""
+    `start` or `join_nodes_into_cluster`, and the promises must not depend on a setting that those methods
+    would make."""
     datacenters: int = 1
     """The number of datacenters. They have equal sizes, and `nodes` lists them one after another."""
     wan_latency: float = 0.0
@@ -74,18 +76,18 @@ class Options:
         """Return the name of the node's datacenter: "dc1", "dc2", and so on."""
         return f"dc{self.nodes.index(node) * self.datacenters // len(self.nodes) + 1}"
 
-    def home(self, node: str) -> Options:
+    def restrict_to_datacenter_of(self, node: str) -> Options:
         """Return a copy of these options that has only the nodes of the datacenter to which `node`
         belongs."""
-        return next(one for one in self.apart() if node in one.nodes)
+        return next(one for one in self.split_by_datacenter() if node in one.nodes)
 
-    def apart(self) -> Sequence[Options]:
+    def split_by_datacenter(self) -> Sequence[Options]:
         """Return one `Options` for each datacenter, with only that datacenter's nodes."""
         size = len(self.nodes) // self.datacenters
         parts = [self.nodes[start : start + size] for start in range(0, len(self.nodes), size)]
         return [replace(self, nodes=part, datacenters=1) for part in parts]
 
-    def upgraded(self) -> Options:
+    def apply_upgrade(self) -> Options:
         """Return the options with which a node runs after an upgrade: those of the run, with the command and
         the settings of `--upgrade-to` applied."""
         settings = [one for one in self.upgrade_to if is_setting(one)]
@@ -93,7 +95,7 @@ class Options:
         extra = {**(self.extra or {}), **dict(one.split("=", 1) for one in settings)}
         return replace(self, agent=programs[-1] if programs else self.agent, extra=extra)
 
-    def distances(self) -> dict[Link, Shape]:
+    def compute_wan_latencies(self) -> dict[Link, Shape]:
         """Return the latency to add to each (sender, receiver) pair of nodes that are in different
         datacenters.
 
@@ -107,6 +109,12 @@ class Options:
             for sender, receiver in permutations(self.nodes, 2)
             if self.datacenter(sender) != self.datacenter(receiver)
         }
+
+    # The names of earlier releases.
+    home = restrict_to_datacenter_of
+    apart = split_by_datacenter
+    upgraded = apply_upgrade
+    distances = compute_wan_latencies
 
 
 def is_setting(text: str) -> bool:
@@ -126,9 +134,10 @@ def get_unknown_setting_error(system: System, setting: str) -> str | None:
 
 
 def get_unknown_bug_error(system: System, bug: str) -> str | None:
-    """Return an error message if `bug` is not one of the deliberate bugs in `system.bugs()`, and otherwise
-    None."""
-    known = system.bugs()
+    """Return an error message if `bug` is not one of the deliberate bugs in `system.list_deliberate_bugs()`,
+    and otherwise None."""
+    accept_old_names(system, System)
+    known = system.list_deliberate_bugs()
     if bug in known:
         return None
     if not known:
@@ -224,7 +233,7 @@ class Promise:
         return self.given and self.durable_reads and not self.unless
 
     @property
-    def fresh(self) -> bool:
+    def forbids_stale_reads(self) -> bool:
         """Whether the promised consistency model forbids stale reads of registers and sets."""
         return self.model is None or self.model.partition(",")[0] == "linearizable"
 
@@ -234,16 +243,20 @@ class Promise:
             text += f" Not promised after {' or '.join(map(str, self.unless))}."
         return text if self.given else f"Not promised, though many rely on it: {text}"
 
+    # The names of earlier releases.
+    fresh = forbids_stale_reads
 
-class System(Protocol):
+
+class System(Protocol, metaclass=KeepsOldNames):
     """An adapter for a system under test.
 
     Subclass it, set `name`, and implement `promises`, `start` and `recovery_bound`. Most workloads also need
-    `kv`. The other members have defaults.
+    `open_key_value_client`. The other members have defaults.
 
-    A run calls `install` and `start` for each node, then `form` and `await_ready`. After a fault has killed a
-    node, it calls `start` again. The methods reach the nodes only through `cluster`, so one adapter works in
-    every world. An optional attribute `search_space` (a `SearchSpace`) configures `splitbrain hunt`.
+    A run calls `install` and `start` for each node, then `join_nodes_into_cluster` and `await_ready`. After a
+    fault has killed a node, it calls `start` again. The methods reach the nodes only through `cluster`, so
+    one adapter works in every world. An optional attribute `search_space` (a `SearchSpace`) configures
+    `splitbrain hunt`.
     """
 
     name: str
@@ -254,7 +267,7 @@ class System(Protocol):
     first."""
     settings: Sequence[str] | None = ()
     """The names that `--setting` and `--upgrade-to` accept; `start` finds their values in `options.extra`.
-    None accepts every name, and leaves validation to `missing` or to the system.
+    None accepts every name, and leaves validation to `find_setup_problem` or to the system.
 
     An adapter that lists names and also sets `accepts_other_settings = True` accepts every name too. The list
     then holds the harmless ones, which a stored scenario may set without `--trust`."""
@@ -271,7 +284,7 @@ class System(Protocol):
         """
         ...
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         """Return why the system cannot run on this machine with these options, and the remedy; None if it
         can.
 
@@ -280,7 +293,7 @@ class System(Protocol):
         """
         return None
 
-    def knobs(self, random: Random) -> Mapping[str, str]:
+    def draw_random_settings(self, random: Random) -> Mapping[str, str]:
         """Return randomly chosen settings for the system, so that simulated runs differ. The default has no
         settings.
 
@@ -289,7 +302,7 @@ class System(Protocol):
         """
         return {}
 
-    def bugs(self) -> Mapping[str, str]:
+    def list_deliberate_bugs(self) -> Mapping[str, str]:
         """Return the deliberate bugs that can be enabled in the system, as a one-sentence description for
         each name.
 
@@ -297,7 +310,7 @@ class System(Protocol):
         """
         return {}
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         """Return glob patterns for the files in which a node stores one type of data, such as `record="log"`.
 
         The patterns are relative to the node's `data` directory. Disk faults corrupt a matching file. The
@@ -319,7 +332,7 @@ class System(Protocol):
         data."""
         ...
 
-    async def form(self, cluster: Cluster, options: Options) -> None:
+    async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         """Join the started nodes into a cluster. It is called once, and the default does nothing."""
         return
 
@@ -327,8 +340,8 @@ class System(Protocol):
         """Wait until the cluster is ready. Raises SetupError, with the end of a node's log, after `timeout`
         seconds.
 
-        The default waits for `settled`. If readiness can be tested for each node, override this with
-        `await_nodes`. Either way, the harness then also waits until every node has served a client.
+        The default waits for `has_finished_recovering`. If readiness can be tested for each node, override
+        this with `await_nodes`. Either way, the harness then also waits until every node has served a client.
         """
 
         async def explain_not_ready(node: str) -> str:
@@ -353,14 +366,14 @@ class System(Protocol):
         """
         return None
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
         """Open a client that is connected to the node. Raises `Refused` if the node accepts no connection.
 
         The default raises SetupError, for systems without a key-value interface.
         """
         raise SetupError(f"{self.name} has no key-value interface: it needs a --workload of its own")
 
-    async def members(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
+    async def read_member_statuses(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
         """Return this node's view of each member's status: "alive", "suspect", "failed" or "left".
 
         The default raises SetupError, for systems without gossip membership.
@@ -380,7 +393,7 @@ class System(Protocol):
         """
         return 4.0
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether the system has finished recovering: for example, every deposed leader has stepped
         down.
 
@@ -397,10 +410,12 @@ class System(Protocol):
 
 
 async def has_settled(system: System, cluster: Cluster, options: Options) -> bool:
-    """Return the result of `system.settled`. Raises SetupError if that method is not `async def`."""
-    result = system.settled(cluster, options)
+    """Return the result of `system.has_finished_recovering`. Raises SetupError if that method is not
+    `async def`."""
+    accept_old_names(system, System)
+    result = system.has_finished_recovering(cluster, options)
     if not inspect.isawaitable(result):
-        raise SetupError("the system's `settled` is not `async def`")
+        raise SetupError("the system's `has_finished_recovering` is not `async def`")
     return await result
 
 
@@ -422,18 +437,18 @@ class MayRejectReadinessProbes(Protocol):
 
 
 @runtime_checkable
-class Reconfigurable(Protocol):
+class Reconfigurable(Protocol, metaclass=KeepsOldNames):
     """An optional interface of a `System` whose servers can be replaced while it runs.
 
     It enables the `membership` nemesis. Every method may raise `Refused` or `Indeterminate`.
     """
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         """Remove a stopped node from the cluster, and wipe its data. The next `start` must add it as a new
         member."""
         ...
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every server is a full member of the cluster, so that no replacement is still under
         way.
 
@@ -442,7 +457,7 @@ class Reconfigurable(Protocol):
         """
         ...
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         """Try to transfer leadership to the node, and return whether it became the leader."""
         ...
 
@@ -460,17 +475,17 @@ class Renamable(Reconfigurable, Protocol):
         """Give the node a new name."""
         ...
 
-    def exchange(self, node: str, other: str) -> None:
+    def record_disk_swap(self, node: str, other: str) -> None:
         """Record that the two nodes have swapped their disks, and therefore their names."""
         ...
 
     async def impersonate(self, cluster: Cluster, options: Options, node: str, other: str) -> None:
-        """Give `node` the identity of `other`, until `forget` is called for `node`."""
+        """Give `node` the identity of `other`, until `remove_and_wipe_node` is called for `node`."""
         ...
 
 
 @runtime_checkable
-class Maintainable(Protocol):
+class Maintainable(Protocol, metaclass=KeepsOldNames):
     """An optional interface of a `System` on which operators perform maintenance while it serves.
 
     It enables the `maintenance` nemesis.
@@ -479,7 +494,9 @@ class Maintainable(Protocol):
     operations: Sequence[str]
     """The names of the operations, such as "compaction", "snapshot" or "reload"."""
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         """Perform the maintenance operation `operation`, one of `self.operations`, on a running node.
 
         Other faults may hit the cluster meanwhile. If the method raises `Refused`, `Indeterminate` or
@@ -493,17 +510,19 @@ Operated = Maintainable
 
 
 @runtime_checkable
-class Replicated(Protocol):
+class Replicated(Protocol, metaclass=KeepsOldNames):
     """An optional interface of a `System` whose nodes can each return their local copy of the data.
 
     At the end of a run, the copies must become equal within `recovery_bound`, or the run fails.
     """
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         """Return the nodes that hold a copy."""
         ...
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         """Return all of the node's keys with their values and versions, read without consulting another node.
 
         Use version 0 if the system has no versions. Raises `Refused` or `Indeterminate`.
@@ -515,7 +534,7 @@ LEADER_SECONDS = 2.0
 """The timeout of `System.leader`. It is short because faults are short, and a retry may succeed."""
 
 
-async def who_leads(system: System, cluster: Cluster, options: Options) -> str | None:
+async def ask_for_leader(system: System, cluster: Cluster, options: Options) -> str | None:
     """Ask the system for its current leader. Return None if there is none, or if the request fails or times
     out.
 
@@ -544,7 +563,7 @@ async def await_nodes(
         while True:
             if not cluster.running(node):
                 how = next((record.status for record in reversed(cluster.exits) if record.node == node), "")
-                raise SetupError(f"{node} ended by itself: {how}\n{tail_of_log(cluster, node)}")
+                raise SetupError(f"{node} ended by itself: {how}\n{format_log_tail(cluster, node)}")
             try:
                 async with asyncio.timeout(2):
                     waiting[node] = await not_ready(node)
@@ -564,7 +583,7 @@ async def await_nodes(
             return
         node, why = next(iter(waiting.items()))
         raise SetupError(
-            f"{node} did not become ready within {timeout:.0f} s: {why}\n{tail_of_log(cluster, node)}"
+            f"{node} did not become ready within {timeout:.0f} s: {why}\n{format_log_tail(cluster, node)}"
         ) from None
     finally:
         for task in tasks:  # after one node has failed, stop polling the others
@@ -575,7 +594,7 @@ _LOG_LINE_MAX = 400
 """The characters shown of each log line. One line of a structured log can fill a terminal."""
 
 
-def tail_of_log(cluster: Cluster, node: str, lines: int = 15) -> str:
+def format_log_tail(cluster: Cluster, node: str, lines: int = 15) -> str:
     """Return the last lines of a node's log, formatted for an error message."""
     try:
         text = cluster.log(node).read_text(errors="replace")
@@ -590,3 +609,5 @@ def tail_of_log(cluster: Cluster, node: str, lines: int = 15) -> str:
 # The names in earlier releases.
 unknown_bug = get_unknown_bug_error
 unknown_setting = get_unknown_setting_error
+who_leads = ask_for_leader
+tail_of_log = format_log_tail

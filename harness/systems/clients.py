@@ -1,4 +1,4 @@
-"""The protocols that a system's clients implement. `System.kv` opens a client.
+"""The protocols that a system's clients implement. `System.open_key_value_client` opens a client.
 
 Each workload needs one protocol, and a client implements only those of the workloads that its system
 promises. It need not inherit from them. All methods are coroutines, and all values are JSON values.

@@ -138,7 +138,7 @@ class Consul(Proconsul):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         return consul_promises.build_consul_promises(options, self._get_gossip_bounds_if_known(options))
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if wrong := find_invalid_setting(options, _CHOICES):
             return wrong
         program = tuple(options.agent or ["consul"])
@@ -150,19 +150,23 @@ class Consul(Proconsul):
             else describe_missing_dependency({"consul": "consul, from HashiCorp's repository"}, {})
         )
 
-    def knobs(self, random: Random) -> Mapping[str, str]:
+    def draw_random_settings(self, random: Random) -> Mapping[str, str]:
         own = ("raft_append_entries_max", "raft_append_in_flight_max", "bootstrap_expect")
-        return {name: value for name, value in super().knobs(random).items() if name not in own}
+        return {
+            name: value for name, value in super().draw_random_settings(random).items() if name not in own
+        }
 
-    def bugs(self) -> Mapping[str, str]:
+    def list_deliberate_bugs(self) -> Mapping[str, str]:
         return {}
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("raft/raft.db", "raft/wal/*.wal") if record == "log" else ("**",)
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         if operation != "snapshot":
-            await super().operate(cluster, options, node, operation)
+            await super().perform_maintenance_operation(cluster, options, node, operation)
             return
         client = HttpClient(cluster, node, HTTP_PORT)
         try:

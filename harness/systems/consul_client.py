@@ -7,7 +7,7 @@ Rules
    `Internal.EventFire` and `Session.Renew` are classed as reads, and the error shown is the last attempt's.
    So no error of Consul proves that an event was not fired, or that a session was not renewed.
 3. In an operation of several requests, one request decides the outcome. After that one succeeds, no error is
-   `Refused`. The others are marked `auxiliary` if they may change a key.
+   `Refused`. The others are marked `exclude_from_current_attempt` if they may change a key.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import msgspec
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import Answer, HttpClient
-from splitbrain.harness.worlds.attempts import auxiliary
+from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 
 # Short, so that a silent holder soon loses its lock.
 LOCK_TTL = "2s"
@@ -119,7 +119,7 @@ class ConsulKV:
         check_response(await self._client.request("DELETE", f"/v1/kv/{quote(key)}"))
 
     async def acquire(self, key: str) -> int:
-        with auxiliary():
+        with exclude_from_current_attempt():
             await self._destroy_lock_session(key)
         session = {"LockDelay": "0s", "TTL": LOCK_TTL}
         answer = check_response(
@@ -198,7 +198,7 @@ class ConsulKV:
         if await self._renew_session(name) is not None:
             return
         session = await self._create_ttl_only_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
-        with auxiliary():
+        with exclude_from_current_attempt():
             contends = await self._put_json(f"/v1/kv/{quote(name)}/{session}?acquire={session}", None)
         if contends:
             for _ in range(CAS_TRIES):
@@ -278,7 +278,7 @@ class ConsulKV:
     async def _try_destroy_session(self, session: str) -> None:
         """Try to destroy a session, and ignore errors: the session expires anyway when its TTL runs out."""
         try:
-            with auxiliary():
+            with exclude_from_current_attempt():
                 await self._client.request("PUT", f"/v1/session/destroy/{session}")
         except (Refused, Indeterminate):
             pass

@@ -88,7 +88,9 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
             "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
         )
     unpromised = ["events", "gossip", "coordinates"]
-    if "discovery_max_stale" in (options.upgraded().extra or {}):  # any server may execute a prepared query
+    if "discovery_max_stale" in (
+        options.apply_upgrade().extra or {}
+    ):  # any server may execute a prepared query
         unpromised.append("failover")
     for name in promised.keys() & unpromised:
         promised[name] = replace(promised[name], given=False)

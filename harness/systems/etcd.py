@@ -177,14 +177,14 @@ class Etcd(System):
         )
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if options.agent is None and shutil.which("etcd") is None:
             return "etcd is not installed: apt-get install etcd-server"
         return _find_flag_error(options) or (
-            _find_flag_error(options.upgraded()) if options.upgrade_to else None
+            _find_flag_error(options.apply_upgrade()) if options.upgrade_to else None
         )
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("member/wal/*.wal",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -226,7 +226,7 @@ class Etcd(System):
 
         await await_nodes(cluster, timeout, explain_not_ready)
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether all learners have been promoted and, with stale reads, every member has caught up.
 
         A member serves stale (serializable) reads before it has caught up, so a successful read does not
@@ -270,7 +270,9 @@ class Etcd(System):
 
     operations = ("compaction", "defragmentation", "snapshot")
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         match operation:
             case "compaction":  # at the newest revision, which another request may have compacted already
                 revision = (await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY))["header"][
@@ -290,7 +292,7 @@ class Etcd(System):
 
     # --- Reconfigurable
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         others = [one for one in options.nodes if one != node]
         url = f"http://{cluster.address(node)}:{PEER_PORT}"
         async with asyncio.timeout(CHANGE_SECONDS):
@@ -304,7 +306,7 @@ class Etcd(System):
             if member["isLearner"]:
                 self._learners.add(node)
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         for node in options.nodes:
             await self._request_as_admin(
                 cluster, node, "kv/range", _ANY_KEY
@@ -317,7 +319,7 @@ class Etcd(System):
         ours = [state["header"]["member_id"] for state in states]
         return set(ours) == set(members.values()) and max(applied) - min(applied) < BEHIND_MAX
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         leader, members = (
             await self.leader(cluster, options),
             await self._fetch_member_ids(cluster, options.nodes),
@@ -343,7 +345,8 @@ class Etcd(System):
     async def _promote_learners_until_done(self, cluster: Cluster, options: Options) -> None:
         """Keep trying to promote the learners to voters, for at most CHANGE_SECONDS.
 
-        The aim is to finish before the next fault starts. After a timeout, `settled` tries again.
+        The aim is to finish before the next fault starts. After a timeout, `has_finished_recovering` tries
+        again.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(CHANGE_SECONDS):
@@ -448,7 +451,7 @@ class Etcd(System):
         """
         return None if isinstance(cluster, ClusterOfExistingNodes) else self._auth_tokens.setdefault(node, {})
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
         return self._open_client(cluster, node, serializable=options.reads == "stale")
 
     def _open_client(self, cluster: Cluster, node: str, *, serializable: bool) -> EtcdKV:
@@ -461,10 +464,12 @@ class Etcd(System):
 
     # --- Replicated
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         """Return the member's local copy of all keys, for comparison with the other members.
 
         The member's revision, lease IDs and store hash are added under the pseudo-keys `(revision)`,

@@ -79,14 +79,14 @@ class Galera(System):
             promised |= {"register": STALE, "set": replace(STALE, staleness=CONVERGENCE_SECONDS)}
         return {name: replace(one, unless=_list_exemptions(options)) for name, one in promised.items()}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if wrong := find_invalid_setting(options, SETTINGS):
             return wrong
         return describe_missing_dependency(
             {(options.agent or ["mariadbd"])[0]: "mariadb-server galera-4"}, {"pymysql": "pymysql"}
         )
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("ib_logfile*",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -123,7 +123,7 @@ class Galera(System):
     async def version(self, cluster: Cluster, options: Options) -> str:
         return await _run_query(cluster, options.nodes[0], "SELECT VERSION()")
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees the full cluster and is synced."""
         query = (
             "SELECT variable_value FROM information_schema.global_status WHERE variable_name IN "
@@ -132,7 +132,7 @@ class Galera(System):
         wanted = f"{len(options.nodes)}\nSynced"
         return all([await _run_query(cluster, node, query) == wanted for node in options.nodes])
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.galera_client import MariaClient  # its library may be missing
 
         return await cluster.client(MariaClient, cluster.address(node), at=node)

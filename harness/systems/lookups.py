@@ -14,7 +14,7 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.systems import Options, System, who_leads
+from splitbrain.harness.systems import Options, System, ask_for_leader
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
 
@@ -46,13 +46,13 @@ class LeaderLookupRecorder:
 
     async def find_leader(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
         if not isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
-            return await who_leads(system, cluster, datacenter)
+            return await ask_for_leader(system, cluster, datacenter)
         await asyncio.sleep(_OWN_INSTANT_SECONDS)
         await await_idle()
         began, place = self._now(), len(self._made)
         self._made.append(Lookup(began / 1e9, datacenter.nodes[0]))
         try:
-            return await who_leads(system, cluster, datacenter)
+            return await ask_for_leader(system, cluster, datacenter)
         except asyncio.CancelledError:
             self._made[place] = Lookup(began / 1e9, datacenter.nodes[0], (self._now() - began) / 1e9)
             raise
@@ -74,4 +74,4 @@ class LeaderLookupRecorder:
             await await_idle()
             with suppress(TimeoutError):
                 async with asyncio.timeout(lookup.timeout):
-                    await who_leads(system, cluster, options.home(lookup.node))
+                    await ask_for_leader(system, cluster, options.restrict_to_datacenter_of(lookup.node))

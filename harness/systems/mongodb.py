@@ -18,7 +18,7 @@ from posixpath import dirname, join
 from typing import Any
 
 from splitbrain.harness.history import Versioned
-from splitbrain.harness.systems import Exemption, Options, Promise, System, mongodb_settings, tail_of_log
+from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail, mongodb_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.mongodb_settings import get_setting
@@ -96,7 +96,7 @@ class MongoDB(System):
             for name, one in promised.items()
         }
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if wrong := mongodb_settings.find_setting_error(options):
             return wrong
         for one in list_options_before_and_after_upgrade(options):
@@ -107,7 +107,7 @@ class MongoDB(System):
                 return wrong
         return describe_missing_dependency({"bash": "bash"}, {"pymongo": "pymongo<4.18"})
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("*/journal/*",) if record == "log" else ("**",)
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -132,7 +132,7 @@ class MongoDB(System):
             lines.append(f"{shlex.join(command)} &")
         await cluster.start(node, ["bash", "-c", _SUPERVISE.format("\n".join(lines))], {})
 
-    async def form(self, cluster: Cluster, options: Options) -> None:
+    async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         first = options.nodes[0]
 
         async def initiate_replica_set(one: ReplicaSet) -> None:
@@ -173,7 +173,7 @@ class MongoDB(System):
         """Return the primary of the first shard, or of the only replica set."""
         return await _find_primary(cluster, options, _list_replica_sets(options)[0])
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether each replica set has one primary, and all its other members are secondaries that
         have caught up."""
         try:
@@ -189,7 +189,7 @@ class MongoDB(System):
             return False
         return True
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.mongodb_client import MongoKV  # its library may be missing
 
         first = _list_replica_sets(options)[0]
@@ -201,7 +201,9 @@ class MongoDB(System):
         concerns = get_setting(options, "write_concern"), _choose_read_concern(options)
         return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         """Perform the maintenance operation on each of the node's mongod processes (one for each replica
         set).
 
@@ -229,7 +231,7 @@ class MongoDB(System):
             if outcome is not None and (None not in outcomes or not isinstance(outcome, _FAILURES)):
                 raise outcome
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wipe the node's disk, so that the node copies all data from another member (an initial sync) at its
         next start.
 
@@ -245,17 +247,19 @@ class MongoDB(System):
                     await asyncio.sleep(0.2)
         await cluster.wipe(node)
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
-        return await self.settled(cluster, options)
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
+        return await self.has_finished_recovering(cluster, options)
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         await _run_command(cluster, node, _list_replica_sets(options)[0].port, {"replSetStepUp": 1})
         return await self.leader(cluster, options) == node
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         copy = {}
         for one in _list_replica_sets(options):
             if one.role != "configsvr":
@@ -355,7 +359,7 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
     while True:
         for node in cluster.nodes:
             if not cluster.running(node):
-                raise SetupError(f"a process of {node} exited\n{tail_of_log(cluster, node)}")
+                raise SetupError(f"a process of {node} exited\n{format_log_tail(cluster, node)}")
         try:
             await step()
             return

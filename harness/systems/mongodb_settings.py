@@ -127,7 +127,7 @@ def find_setting_error(options: Options) -> str | None:
     concern = get_setting(options, "write_concern")
     if concern.isdigit() and int(concern) > len(options.nodes):
         return f"--setting=write_concern={concern}: there are only {len(options.nodes)} nodes"
-    of_config = [name for name in options.upgraded().extra or {} if name.startswith(_CONFIG)]
+    of_config = [name for name in options.apply_upgrade().extra or {} if name.startswith(_CONFIG)]
     return find_invalid_setting(options, OWN) or find_forbidden_upgrade_change(options, [*OWN, *of_config])
 
 

@@ -97,7 +97,7 @@ class Nats(System):
             ),
         }
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         return (
             nats_settings.find_setting_error(options)
             or describe_missing_dependency(
@@ -118,7 +118,7 @@ class Nats(System):
         arguments = ["--config", f"{cluster.home(node)}/nats.conf"]
         await cluster.start(node, [*nats_settings.get_server_command(options), *arguments], {})
 
-    async def form(self, cluster: Cluster, options: Options) -> None:
+    async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         async def explain_not_ready(node: str) -> str:
             """Return why JetStream is not ready on the node, or "" if it is ready."""
             group = (await fetch_monitoring_data(cluster, node, "/jsz")).get("meta_cluster", {})
@@ -138,7 +138,7 @@ class Nats(System):
         not know its peers' capacity yet. Raises SetupError if they keep failing.
         """
         deadline = time.monotonic() + _CREATION_SECONDS
-        client = await self.kv(cluster, options, options.nodes[0])
+        client = await self.open_key_value_client(cluster, options, options.nodes[0])
         try:
             while True:
                 try:
@@ -152,7 +152,7 @@ class Nats(System):
         finally:
             await client.close()
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether each server has caught up with all of its streams."""
         return await NatsAdmin(cluster, options).are_nodes_healthy(options.nodes)
 
@@ -163,7 +163,7 @@ class Nats(System):
         """Return the node that most servers name as the leader of the stream in use."""
         return await NatsAdmin(cluster, options).find_leader()
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await cluster.client(connect, cluster.address(node), nats_settings.get_payload_bytes(options))
 
     def fault_seconds(self, options: Options) -> float:
@@ -174,7 +174,9 @@ class Nats(System):
 
     # --- Operated
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         task = cluster, _MOVE if operation in MOVES else operation
         if task in self._under_way and operation != "reload":  # the others concern the whole cluster
             raise Refused(f"another {task[1]} is under way")
@@ -186,23 +188,25 @@ class Nats(System):
 
     # --- Reconfigurable
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         await NatsAdmin(cluster, options).remove_server(node)
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         return (cluster, _MOVE) not in self._under_way and await NatsAdmin(
             cluster, options
         ).can_lose_a_server()
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         return await NatsAdmin(cluster, options).transfer_leadership_to(node)
 
     # --- Replicated
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         """Return a summary of the node's streams, for comparison with the other nodes.
 
         It maps each stream's name to its size (the value) and its last sequence number (the version).

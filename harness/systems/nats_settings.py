@@ -123,7 +123,7 @@ def find_setting_error(options: Options) -> str | None:
                 return f"the adapter sets {name} itself: leave it out, or name an option in it after a dot"
             if any(other.startswith(f"{name}.") for other in settings):
                 return f"{name} is set both as a whole and by its options: use one of the two"
-    fields = [name for name in options.upgraded().extra or {} if name.startswith(_STREAM)]
+    fields = [name for name in options.apply_upgrade().extra or {} if name.startswith(_STREAM)]
     return find_forbidden_upgrade_change(options, [*_OWN, *fields])
 
 

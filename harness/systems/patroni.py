@@ -84,17 +84,17 @@ class Patroni(postgres.Postgres):
         lag = CONVERGENCE_SECONDS if options.reads == "stale" else None
         return {"set": replace(kept, staleness=lag), "register": kept}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if wrong := patroni_settings.find_setting_error(options, _get_patroni_command(options)):
             return wrong
         own = {name: text for name, text in (options.extra or {}).items() if name in postgres_settings.OWN}
         extra = own | patroni_settings.select_postgres_parameters(options)
-        wrong = super().missing(replace(options, agent=None, upgrade_to=(), extra=extra))
+        wrong = super().find_setup_problem(replace(options, agent=None, upgrade_to=(), extra=extra))
         return wrong or describe_missing_dependency(
             {_get_patroni_command(options)[0]: "patroni", "etcd": "etcd-server"}, {}
         )
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("postgres/pg_wal/*",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -168,7 +168,7 @@ class Patroni(postgres.Postgres):
         )
         return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         primary = await self.leader(cluster, options)
         if primary is None:
             return False
@@ -180,7 +180,7 @@ class Patroni(postgres.Postgres):
             cluster, replace(options, nodes=list_database_nodes(options)), primary
         )
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(list_database_nodes(options), key=lambda other: other != node)
         hosts = ",".join(map(cluster.address, nearest_first))
         if node not in nearest_first:  # it has no server for stale reads
@@ -189,14 +189,16 @@ class Patroni(postgres.Postgres):
             cluster, options, node, f"host={hosts} target_session_attrs=read-write"
         )
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         """Perform a maintenance operation on the node.
 
         For "switchover", the node hands the leadership to another node if it is the leader, and otherwise
         takes the leadership over.
         """
         if operation in postgres.STATEMENTS:
-            await super().operate(cluster, options, node, operation)
+            await super().perform_maintenance_operation(cluster, options, node, operation)
             return
         body = {}
         if operation == "switchover":
@@ -206,7 +208,7 @@ class Patroni(postgres.Postgres):
             body = {"leader": leader} if node == leader else {"leader": leader, "candidate": node}
         await _call_rest_api(cluster, node, "POST", operation, json.dumps(body).encode())
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return list_database_nodes(options)
 
     def fault_seconds(self, options: Options) -> float:

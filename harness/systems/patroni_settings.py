@@ -152,7 +152,7 @@ def build_dynamic_configuration(options: Options) -> dict[str, Any]:
 
 def find_setting_error(options: Options, program: Sequence[str]) -> str | None:
     """Return an error message if a setting is wrong, or if the Patroni `program` would ignore it."""
-    given = options.upgraded().extra or {}
+    given = options.apply_upgrade().extra or {}
     if wrong := find_invalid_setting(options, CHOICES) or find_forbidden_upgrade_change(options, given):
         return wrong
     if wrong := next(filter(None, map(_describe_unknown_setting, given)), None):

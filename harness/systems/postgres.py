@@ -120,7 +120,7 @@ class Postgres(System):
             promised |= dict.fromkeys(("bank", "long-fork"), UNISOLATED)
         return {name: replace(one, unless=_list_exemptions(options, name)) for name, one in promised.items()}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if wrong := postgres_settings.find_setting_error(options):
             return wrong
         if not glob(f"{FOLDERS}/postgres") and shutil.which((options.agent or ["postgres"])[0]) is None:
@@ -133,7 +133,7 @@ class Postgres(System):
                 return wrong
         return describe_missing_dependency({}, {"psycopg": "psycopg[binary]"})
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("pg_wal/*",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -158,13 +158,15 @@ class Postgres(System):
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         return options.nodes[0]
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         return await have_standbys_caught_up(cluster, options, options.nodes[0])
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await open_client(cluster, options, node, f"host={cluster.address(options.nodes[0])}")
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         if operation in STATEMENTS:
             await run_query(cluster, node, STATEMENTS[operation], _MAINTENANCE, _MAINTENANCE_SECONDS)
             return
@@ -173,10 +175,12 @@ class Postgres(System):
         if done.returncode:
             raise Refused(done.stderr.decode(errors="replace").strip() or "pg_basebackup was killed")
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         rows = await run_query(cluster, node, "SELECT key, value FROM kv")
         return {key: Versioned(value, 0) for key, value in rows}
 

@@ -86,12 +86,12 @@ class PySyncObj(System):
         unless = (UNSYNCED if is_durable else IN_MEMORY,)
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         return next(
             filter(None, map(_find_setup_error, list_options_before_and_after_upgrade(options))), None
         )
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("journal",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -117,21 +117,23 @@ class PySyncObj(System):
         votes = Counter(status["leader"] for status in statuses)
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether the cluster has recovered enough for the final reads.
 
         With stale reads, every node must be able to commit, and must see all members. In the other read
         modes, the result is always True.
         """
-        return options.reads != "stale" or await self.is_whole(cluster, options)
+        return options.reads != "stale" or await self.are_all_servers_members(cluster, options)
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Client:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Client:
         return Client(HttpClient(cluster, node, PORT), is_stale=options.reads == "stale")
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         await _call_node(cluster, node, "compact")
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wipe the node's disk, and mark the node as replaced.
 
         When a marked node starts, it has its peers remove it from the cluster and add it back as a new
@@ -140,23 +142,25 @@ class PySyncObj(System):
         await cluster.write(node, "replaced", b"")
         await cluster.wipe(node)
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         size = len(options.nodes)
         if len(await _call_all_nodes(cluster, options, "commit")) < size:
             return False
         return [one["members"] for one in await _call_all_nodes(cluster, options, "status")] == [size] * size
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         leader = await self.leader(cluster, options)
         if leader is not None and leader != node:
             await _call_node(cluster, leader, "transfer", cluster.address(node))
             await asyncio.sleep(0.3)  # the transfer is a request for an election
         return await self.leader(cluster, options) == node
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         (values,) = await _call_node(cluster, node, "local", ["scan", "", None])
         return {key: Versioned(value, 0) for key, value in values.items()}
 

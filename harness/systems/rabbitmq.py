@@ -148,7 +148,7 @@ class RabbitMQ(System):
             return {"queue": Promise(mirrored, source, "at-least-once", given=len(options.nodes) == 1)}
         return {"queue": queue, "stream": log}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         programs = {(options.agent or [SERVER])[0]: "rabbitmq-server", "erl_call": "erlang-base"}
         return rabbitmq_settings.find_setting_error(options) or describe_missing_dependency(
             programs, {"pika": "pika"}
@@ -180,11 +180,13 @@ class RabbitMQ(System):
             environment["RABBITMQ_FEATURE_FLAGS"] = "+khepri_db"  # spares the migration that 4.0 needs
         await cluster.start(node, ["sh", "-c", START, "sh", *program], environment)
 
-    async def form(self, cluster: Cluster, options: Options) -> None:
+    async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         first = options.nodes[0]
 
         async def explain_not_ready(node: str) -> str:
-            await (await self.kv(cluster, options, node)).close()  # a broker listens once it has booted
+            await (
+                await self.open_key_value_client(cluster, options, node)
+            ).close()  # a broker listens once it has booted
             return "" if await _has_settled(cluster, options, node) else "not all nodes are in one cluster"
 
         await await_nodes(cluster, START_SECONDS, explain_not_ready, poll=0.3)
@@ -201,7 +203,7 @@ class RabbitMQ(System):
         if kind == "classic-mirrored":
             await _run_erlang_setup_step(cluster, first, MIRRORS, "the queues get no mirrors")
         try:
-            client = await self.kv(cluster, options, first)
+            client = await self.open_key_value_client(cluster, options, first)
             await client.declare_queues(build_queue_arguments(options, kind))
             if kind == "quorum":
                 await client.declare_queues(
@@ -211,7 +213,7 @@ class RabbitMQ(System):
         except (Refused, Indeterminate) as error:
             raise SetupError(f"the queues cannot be declared: {error}") from error
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees all others, and has recovered from all partitions."""
         return all(await asyncio.gather(*(_has_settled(cluster, options, node) for node in options.nodes)))
 
@@ -229,7 +231,7 @@ class RabbitMQ(System):
         )
         return response.removeprefix('{ok, "').removesuffix('"}')
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await cluster.client(connect, cluster.address(node), get_setting(options, "log") == "stream")
 
     def fault_seconds(self, options: Options) -> float:
@@ -238,15 +240,19 @@ class RabbitMQ(System):
     def recovery_bound(self, options: Options) -> float:
         return 60.0  # a killed broker can take half a minute to boot
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         expression = f"{_WITH_QUEUES}{_OPERATIONS[operation]}, ok."
         if (response := await _evaluate_erlang(cluster, node, expression, _OPERATION_SECONDS)) != "{ok, ok}":
             raise Indeterminate(f"{operation}: {response[:200] or 'no response'}")
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         """Return the number of messages in the node's replica of each quorum queue."""
         from splitbrain.harness.history import Versioned
 

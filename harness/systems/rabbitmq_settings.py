@@ -112,7 +112,7 @@ def find_setting_error(options: Options) -> str | None:
     for name, values in SETTINGS.items():
         if get_setting(options, name) not in values:
             return f"{name}={get_setting(options, name)}: there are {', '.join(values)}"
-    names = options.upgraded().extra or {}
+    names = options.apply_upgrade().extra or {}
     if reserved := next((name for name in names if name in _RESERVED), None):
         return f"the adapter sets {reserved} itself: leave it out (--setting=partitions sets the handling)"
     if _parse_queue_argument_settings(options) and get_setting(options, "queue") != "quorum":

@@ -86,13 +86,13 @@ class Redis(System):
             ),
         }
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         programs = {get_server_command(options)[0]: "redis-server", "redis-cli": "redis-tools"}
         return describe_missing_dependency(programs, {"redis": "redis"}) or find_setting_error(
             options, len(options.nodes) - 1
         )
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("appendonlydir/*.incr.aof",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -122,7 +122,7 @@ class Redis(System):
         versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", info, re.MULTILINE))
         return f"{versions['valkey']}-valkey" if "valkey" in versions else str(versions.get("redis", ""))
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether all sentinels see the same healthy master, and all other nodes replicate from it."""
         masters = set()
         for node in options.nodes:
@@ -158,17 +158,19 @@ class Redis(System):
     def fault_seconds(self, options: Options) -> float:
         return 8.0  # the sentinels take 1 to 4 s to choose another master
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         sentinels = [cluster.address(other) for other in nearest_first]
         return await cluster.client(RedisKV, sentinels, get_required_replica_acks(options), at=node)
 
     # --- Replicated
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         from splitbrain.harness.history import Versioned
 
         return {
@@ -183,7 +185,9 @@ class Redis(System):
     SENTINEL FAILOVER is not among them: it needs no agreement, so a partition can give two masters one epoch.
     """
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
 
 
@@ -237,7 +241,7 @@ def find_setting_error(options: Options, replicas: int) -> str | None:
                 tuple(get_server_command(one)), name, value
             ):
                 return rejection
-    upgraded = options.upgraded()
+    upgraded = options.apply_upgrade()
     return find_forbidden_upgrade_change(
         options, (upgraded.extra or {}).keys() - _select_server_settings(upgraded)
     )

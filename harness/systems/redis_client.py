@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 
-with suppress(ImportError):  # the adapter's `missing` reports it
+with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
     from redis.backoff import NoBackoff
     from redis.exceptions import ReadOnlyError, RedisError, ResponseError
     from redis.retry import Retry

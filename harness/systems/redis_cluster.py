@@ -42,7 +42,7 @@ from splitbrain.harness.worlds import Cluster
 if TYPE_CHECKING:
     from splitbrain.harness.history import Versioned
 
-with suppress(ImportError):  # `missing` reports it
+with suppress(ImportError):  # `find_setup_problem` reports it
     import redis
     from redis.backoff import NoBackoff
     from redis.cluster import ClusterNode
@@ -96,7 +96,7 @@ class RedisCluster(Redis):
         promised = super().promises(options)
         return {name: replace(promise, source=SPECIFICATION) for name, promise in promised.items()}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         if len(options.nodes) % MASTERS or len(options.nodes) < 2 * MASTERS:
             return f"redis-cluster has {MASTERS} masters, each with as many replicas: --nodes=6, or 9"
         if foreign := [name for name in options.extra or {} if name.startswith("sentinel.")]:
@@ -112,7 +112,8 @@ class RedisCluster(Redis):
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         await cluster.start(node, ["sh", "-c", build_start_script(options)], {})
         if node in self._joining:
-            with suppress(TimeoutError):  # a fault is in the way; `settled` and `is_whole` try again
+            # If a fault is in the way, `has_finished_recovering` and `are_all_servers_members` try again.
+            with suppress(TimeoutError):
                 async with asyncio.timeout(2):
                     while node in self._joining:
                         await asyncio.sleep(_POLL_SECONDS)
@@ -120,7 +121,7 @@ class RedisCluster(Redis):
                             cluster, await fetch_views(cluster, options.nodes)
                         )
 
-    async def form(self, cluster: Cluster, options: Options) -> None:
+    async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         async def explain_not_ready(node: str) -> str:
             return "" if await send_command(cluster, node, "PING") == "PONG" else "it does not answer"
 
@@ -133,7 +134,7 @@ class RedisCluster(Redis):
         self._migrations = SlotMigrator(sorted(one.slots[0].start for one in members if one.slots), [SLOT])
         self._removed, self._joining = set(), {}
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees all nodes as healthy, and every replica is connected to its master.
 
         As a side effect, this method continues any node replacement that a fault has interrupted, as an
@@ -165,7 +166,7 @@ class RedisCluster(Redis):
     def fault_seconds(self, options: Options) -> float:
         return 8.0  # a master counts as failed after 1 to 2 s, and its replica is elected 1 s later
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         addresses = tuple(cluster.address(other) for other in nearest_first)
         return KeyPrefixClient(
@@ -174,7 +175,9 @@ class RedisCluster(Redis):
 
     # --- Replicated
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         """Return the node's state, for comparison with the other nodes.
 
         The state consists of the slot owners that the node sees, and the workload's keys with their values.
@@ -200,7 +203,9 @@ class RedisCluster(Redis):
     operations = (*Redis.operations, "failover", "migration")
     """A failover promotes a replica of the node's shard. A migration moves a few slots between shards."""
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         match operation:
             case "failover":
                 view = await fetch_cluster_view(cluster, node)
@@ -210,11 +215,11 @@ class RedisCluster(Redis):
             case "migration":
                 await self._migrations.reshard(cluster, options.nodes, node)
             case _:
-                await super().operate(cluster, options, node, operation)
+                await super().perform_maintenance_operation(cluster, options, node, operation)
 
     # --- Reconfigurable
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wait until the node owns no slot, and wipe it. Its replacement joins as a replica."""
         others = [one for one in options.nodes if one != node]
         async with asyncio.timeout(_REMOVAL_SECONDS), self._migrations.lock:
@@ -237,14 +242,14 @@ class RedisCluster(Redis):
         (await cluster.run(node, ["rm", "-f", f"{cluster.home(node)}/nodes.conf"])).check()
         await self.install(cluster, options, node)
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         """Return whether the cluster has settled, and every master has a replica that can replace it."""
-        if not self._migrations.shards or not await self.settled(cluster, options):
+        if not self._migrations.shards or not await self.has_finished_recovering(cluster, options):
             return False
         members = [(await fetch_cluster_view(cluster, node)).myself for node in options.nodes]
         return {one.id for one in members if one.slots} <= {one.master for one in members}
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         """Fail over to the node, so that it becomes the master of its shard. Return whether that
         succeeded."""
         if (await send_command(cluster, node, "ROLE"))[0] != "master":

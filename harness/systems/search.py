@@ -24,7 +24,8 @@ class Setting:
     values: Sequence[str]
     """The values to draw from, written as on the command line."""
     optional: bool = False
-    """Whether some versions lack the setting. The hunt leaves it out if `System.missing` rejects it."""
+    """Whether some versions lack the setting. The hunt leaves it out if `System.find_setup_problem` rejects
+    it."""
     aliases: Sequence[str] = ()
     """The names of an optional setting in other versions. The hunt uses the first name that is accepted."""
 

@@ -57,7 +57,7 @@ class Serf(System):
             )
         }
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         return describe_missing_dependency({"serf": "serf"}, {})
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -74,16 +74,16 @@ class Serf(System):
         agent = [*(options.agent or ["serf"]), "agent", f"-config-file={cluster.home(node)}/serf.json"]
         await cluster.start(node, agent, {})
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every agent sees all agents as alive. The checker verifies how long that took."""
-        views = [await self.members(cluster, options, node) for node in options.nodes]
+        views = [await self.read_member_statuses(cluster, options, node) for node in options.nodes]
         return all(view == dict.fromkeys(options.nodes, "alive") for view in views)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         output = (await cluster.run(options.nodes[0], ["serf", "version"])).stdout.decode()
         return output.partition("\n")[0].removeprefix("Serf v")
 
-    async def members(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
+    async def read_member_statuses(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
         done = await cluster.run(node, ["timeout", "2", "serf", "members", "-format=json"])
         if done.returncode:
             raise Refused((done.stderr or done.stdout).decode().strip() or "the agent does not answer")

@@ -16,7 +16,7 @@ def list_options_before_and_after_upgrade(options: Options) -> Sequence[Options]
 
     A promise holds only if it holds under both.
     """
-    return (options, options.upgraded()) if options.upgrade_to else (options,)
+    return (options, options.apply_upgrade()) if options.upgrade_to else (options,)
 
 
 def collect_setting_values(options: Options, name: str, default: str) -> set[str]:
@@ -43,7 +43,7 @@ def find_forbidden_upgrade_change(options: Options, names: Iterable[str]) -> str
 
     The caller lists the settings that a restart cannot change.
     """
-    before, after = options.extra or {}, options.upgraded().extra or {}
+    before, after = options.extra or {}, options.apply_upgrade().extra or {}
     for name in names:
         if before.get(name) != after.get(name):
             return f"--upgrade-to={name}={after[name]}: a restart does not change {name}; use --setting"

@@ -103,12 +103,12 @@ class ZooKeeper(System):
             "append": Promise(multi, INTERNALS, unless=unless),
         }
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}
         mistakes = map(_find_setting_error, list_options_before_and_after_upgrade(options))
         return describe_missing_dependency(programs, {"kazoo": "kazoo"}) or next(filter(None, mistakes), None)
 
-    def files(self, record: str) -> Sequence[str]:
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return {"log": ("version-2/log.*",), "snapshot": ("version-2/snapshot.*",)}.get(record, ("**",))
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -138,7 +138,7 @@ class ZooKeeper(System):
         found = re.search(r"version: ([\d.]+)", await _fetch_status(cluster, options.nodes[0]))
         return found[1] if found else ""
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every server is up and has a role in the ensemble: leader, follower or observer."""
         statuses = await asyncio.gather(*(_fetch_status(cluster, node) for node in options.nodes))
         return all(re.search(r"Mode: (?!read-only)", status) for status in statuses)
@@ -170,15 +170,17 @@ class ZooKeeper(System):
     def fault_seconds(self, options: Options) -> float:
         return 6.0  # a server detects the loss of its leader after 2 s, and an election takes 1 to 2 s
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await cluster.client(ZooKeeperKV, cluster.address(node), options.reads == "consistent")
 
     # --- Replicated
 
-    def replicas(self, options: Options) -> Sequence[str]:
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
 
-    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, Versioned]:
         from splitbrain.harness.history import Versioned
 
         async with _open_admin_client(cluster, node) as admin:
@@ -189,12 +191,14 @@ class ZooKeeper(System):
     operations = ("demotion",)
     """A demotion makes a server an observer for a moment. If the server leads, another takes over."""
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         await _demote_and_promote_node(cluster, options, node)
 
     # --- Reconfigurable
 
-    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         """Remove the server from the ensemble, wipe its data, and add it again as a new voter.
 
         The removal comes first, so that no quorum relies on writes that the server has acknowledged and then
@@ -207,20 +211,20 @@ class ZooKeeper(System):
             await self.install(cluster, options, node)
             await _ensure_server_role(cluster, options, node, "participant")
 
-    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         voters = {_get_server_id(options, node): "participant" for node in options.nodes}
 
         async def has_all_voters(node: str) -> bool:
             async with _open_admin_client(cluster, node) as admin:  # a new session needs a working quorum
                 return bool((await admin.read_members())[0] == voters)
 
-        if (options.extra or {}).get("reconfigEnabled") == "false" or not await self.settled(
+        if (options.extra or {}).get("reconfigEnabled") == "false" or not await self.has_finished_recovering(
             cluster, options
         ):
             return False
         return all(await asyncio.gather(*map(has_all_voters, options.nodes)))
 
-    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         """Force an election by briefly demoting the leader, and return whether `node` leads afterwards.
 
         ZooKeeper itself picks the successor, which may be another node.

@@ -17,7 +17,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
     from splitbrain.harness.history import Versioned
 
-with suppress(ImportError):  # the adapter's `missing` reports it
+with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
     from kazoo.client import KazooClient
     from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError
     from kazoo.handlers.threading import KazooTimeoutError

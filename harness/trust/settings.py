@@ -28,7 +28,8 @@ def is_harmless_setting(system: System, name: str, value: str) -> bool:
       number, a boolean, or a value such as "5s" or "64MB").
     - If the adapter accepts any name, as etcd's does, the value must be a quantity or a JSON object of them.
       The name must not suggest a command, a file or an address.
-    - Values that the adapter itself offers in `knobs`, `search_space` or `choices` are always allowed.
+    - Values that the adapter itself offers in `draw_random_settings`, `search_space` or `choices` are always
+      allowed.
     """
     drawn = getattr(getattr(system, "search_space", None), "settings", ())
     if value in getattr(system, "choices", {}).get(name, ()) or any(
@@ -42,7 +43,9 @@ def is_harmless_setting(system: System, name: str, value: str) -> bool:
         )
     else:
         is_plain = name in system.settings and bool(_WORD.fullmatch(value) or _QUANTITY.fullmatch(value))
-    return is_plain or any(system.knobs(Random(seed)).get(name) == value for seed in range(_SEEDS))
+    return is_plain or any(
+        system.draw_random_settings(Random(seed)).get(name) == value for seed in range(_SEEDS)
+    )
 
 
 def _flatten_json_setting(name: str, value: str) -> Iterator[tuple[str, str]]:

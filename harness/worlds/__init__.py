@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast, runtime_checkable
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import ClientError as ClientError
 from splitbrain.harness.worlds.file_calls import FileCallCount, SyscallFault
 from splitbrain.harness.worlds.resources import NO_LIMITS as NO_LIMITS
@@ -105,14 +106,14 @@ class WorldError(BaseException):
 
 
 @dataclass(frozen=True, slots=True)
-class Completed:
+class CommandResult:
     """The exit code and output of a command that `Cluster.run` ran. `returncode` is -N after signal N."""
 
     returncode: int
     stdout: bytes
     stderr: bytes
 
-    def check(self) -> Completed:
+    def check(self) -> CommandResult:
         """Return self if the command succeeded. Otherwise raise SetupError with its exit status and
         output."""
         if self.returncode:
@@ -145,7 +146,7 @@ CrashStep = Literal["written", "synced", "sent"]
 """
 
 
-class Cluster(Protocol):
+class Cluster(Protocol, metaclass=KeepsOldNames):
     """The nodes of one run, with the operations to control them and to inject faults.
 
     Each node has an address, a home directory, a log, and at most one main process, which `start` starts.
@@ -251,7 +252,7 @@ class Cluster(Protocol):
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         """Run a command on the node and wait for it to exit. The node's process need not be running.
 
         Raises SetupError if the program does not exist. After `timeout` seconds, kills the command and raises
@@ -273,7 +274,7 @@ class Cluster(Protocol):
         """
         ...
 
-    async def set_trap(
+    async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
         """Set a crash point: cut the node's power at an exact moment while it writes data to its disk.
@@ -284,15 +285,15 @@ class Cluster(Protocol):
         """
         ...
 
-    async def clear_traps(self, node: str) -> None:
-        """Remove the crash points that `set_trap` has set on the node."""
+    async def clear_crash_points(self, node: str) -> None:
+        """Remove the crash points that `set_crash_point` has set on the node."""
         ...
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         """Make the given directed links lose, delay or otherwise impair packets, and restore all other links.
 
         `links` maps each link to its impairments. Raises InjectionError if the cluster does not support one
-        of them (see `Shape.needs`).
+        of them (see `Shape.list_required_capabilities`).
         """
         ...
 
@@ -303,7 +304,7 @@ class Cluster(Protocol):
         """
         ...
 
-    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
         """Apply resource limits to the processes that are running on the node. `NO_LIMITS` removes the
         limits."""
         ...
@@ -324,7 +325,7 @@ class Cluster(Protocol):
         running."""
         ...
 
-    async def exchange(self, node: str, other: str) -> None:
+    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
         """Swap the `data` directories of two nodes, as if their disks were swapped. Both must be stopped."""
         ...
 
@@ -339,7 +340,7 @@ class Cluster(Protocol):
         """
         ...
 
-    async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         """Simulate bit rot: corrupt data that the node has already synced to its disk.
 
         `record` is the type of data to corrupt, as the system under test names it, or "any". Some worlds do
@@ -348,11 +349,13 @@ class Cluster(Protocol):
         """
         ...
 
-    async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_misdirected_write(
+        self, node: str, record: str, files: Sequence[str] = ("**",)
+    ) -> str | None:
         """Simulate a write that went to the wrong place: move one sector of synced data on top of another.
 
         Returns a description of the damage, or None if there is too little data. `record` and `files` select
-        the data, as for `rot`.
+        the data, as for `inject_bit_rot`.
         """
         ...
 
@@ -484,11 +487,12 @@ class ClusterOfExistingNodes(Protocol):
         ...
 
 
-class BaseCluster:
+class BaseCluster(metaclass=KeepsOldNames):
     """A base class for clusters that support only some capabilities.
 
-    Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and `exchange` are
-    implemented with shell commands, and `python` returns the harness's own interpreter.
+    Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and
+    `swap_disks_of_nodes` are implemented with shell commands, and `python` returns the harness's own
+    interpreter.
     """
 
     def python(self, node: str) -> Sequence[str]:
@@ -502,7 +506,7 @@ class BaseCluster:
         empty = ["sh", "-c", 'rm -rf -- "$0" && mkdir "$0"', f"{cluster.home(node)}/data"]
         (await cluster.run(node, empty)).check()
 
-    async def exchange(self, node: str, other: str) -> None:
+    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
         cluster = cast(Cluster, self)
         packed = {}
         for one in (node, other):
@@ -522,12 +526,12 @@ class BaseCluster:
     async def power_off(self, node: str) -> None:
         raise make_unsupported_error(self, "power")
 
-    async def set_trap(
+    async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
         raise make_unsupported_error(self, "flush trap" if record == "any" else "crash point")
 
-    async def clear_traps(self, node: str) -> None:
+    async def clear_crash_points(self, node: str) -> None:
         """Do nothing: this world has no crash points."""
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
@@ -536,7 +540,7 @@ class BaseCluster:
     async def reset(self, links: Iterable[Link]) -> int:
         raise make_unsupported_error(self, "resets")
 
-    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
         raise make_unsupported_error(self, "little processor", "little memory", "few descriptors")
 
     async def set_clock(self, node: str, skew: Skew) -> None:
@@ -553,10 +557,12 @@ class BaseCluster:
     async def has_written(self, node: str) -> bool:
         return True
 
-    async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         raise make_unsupported_error(self, "rotten disk")
 
-    async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_misdirected_write(
+        self, node: str, record: str, files: Sequence[str] = ("**",)
+    ) -> str | None:
         raise make_unsupported_error(self, "misdirected disk")
 
 
@@ -580,7 +586,7 @@ class CleanableWorld(Protocol):
 
 
 @runtime_checkable
-class ConfigurableWorld(Protocol):
+class ConfigurableWorld(Protocol, metaclass=KeepsOldNames):
     """A world that takes command-line options, and reports the progress of slow steps such as builds."""
 
     options: dict[str, str | None]
@@ -588,7 +594,7 @@ class ConfigurableWorld(Protocol):
     tell: Callable[[str], None]
     """The callback for progress messages. It may be called from any thread."""
 
-    def places(self) -> Sequence[str] | None:
+    def list_configured_hosts(self) -> Sequence[str] | None:
         """Return the hosts or containers that the options name, in node order.
 
         Returns None if the world can create any number of nodes. Raises SetupError for invalid options.
@@ -597,10 +603,10 @@ class ConfigurableWorld(Protocol):
 
 
 @runtime_checkable
-class HostDependentWorld(Protocol):
+class HostDependentWorld(Protocol, metaclass=KeepsOldNames):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
-    def besides(self) -> frozenset[str]:
+    def detect_extra_capabilities(self) -> frozenset[str]:
         """Return the capabilities that this world has on the configured hosts, beyond `World.capabilities`.
 
         A capability counts only if every host supports it. The first call tests the hosts, and raises
@@ -608,7 +614,7 @@ class HostDependentWorld(Protocol):
         """
         ...
 
-    def forbidden(self) -> Mapping[str, str]:
+    def explain_missing_capabilities(self) -> Mapping[str, str]:
         """Return the capabilities that the configured hosts lack, each with a message on why and how to fix
         it.
 
@@ -640,13 +646,13 @@ class PackageInstallingWorld(Protocol):
 
 
 @runtime_checkable
-class TrafficShapingWorld(Protocol):
+class TrafficShapingWorld(Protocol, metaclass=KeepsOldNames):
     """A world that can delay or drop packets, and can report which mechanism it uses to do so.
 
     The mechanism depends on what the nodes' kernels support.
     """
 
-    def shaped_by(self) -> str:
+    def get_traffic_shaper_name(self) -> str:
         """Return the name of the mechanism that this world uses to delay and drop packets.
 
         The result is "netem", or else names the fallback and says why it is needed. The nodes' kernels are
@@ -666,7 +672,7 @@ class AdoptingWorld(Protocol):
     """Whether the world is configured to adopt existing nodes."""
 
 
-class World(Protocol):
+class World(Protocol, metaclass=KeepsOldNames):
     """An environment in which clusters run, such as network namespaces, Docker or the simulator.
 
     The user selects a world by name, or as `module:Class`. Its constructor must take no arguments.
@@ -680,7 +686,7 @@ class World(Protocol):
     """Whether the nodes have their own file system, so that this machine's programs are not available
     there."""
 
-    def missing(self) -> str | None:
+    def find_setup_problem(self) -> str | None:
         """Return why the world cannot work on this machine, with the remedy, or None if it can."""
         ...
 
@@ -705,3 +711,4 @@ Scarcity = ResourceLimits
 PLENTY = NO_LIMITS
 RIGHT = NO_SKEW
 cannot = make_unsupported_error
+Completed = CommandResult

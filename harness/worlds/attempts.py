@@ -54,7 +54,7 @@ def get_unfinished_attempt() -> Attempt | None:
 
 
 @contextmanager
-def auxiliary() -> Iterator[None]:
+def exclude_from_current_attempt() -> Iterator[None]:
     """Treat the requests that are sent in this block as separate from the current client operation.
 
     Use this for setup and cleanup requests. They are allowed to take effect even if the operation fails.

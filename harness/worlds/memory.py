@@ -12,14 +12,23 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.harness.worlds import BaseCluster, Cluster, Completed, Exit, InjectionError, Link, SetupError
+from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain.harness.worlds import (
+    BaseCluster,
+    Cluster,
+    CommandResult,
+    Exit,
+    InjectionError,
+    Link,
+    SetupError,
+)
 
 _Result = TypeVar("_Result")
 
 CAPABILITIES = frozenset({"kill", "pause", "cut"})
 
 
-class Memory:
+class Memory(metaclass=KeepsOldNames):
     """The world whose nodes exist only as in-memory state."""
 
     name = "memory"
@@ -28,7 +37,7 @@ class Memory:
         self.capabilities = CAPABILITIES
         self.foreign = False
 
-    def missing(self) -> str | None:
+    def find_setup_problem(self) -> str | None:
         return None
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
@@ -138,7 +147,7 @@ class MemoryCluster(BaseCluster):
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         raise SetupError("the memory world has no nodes to run commands on")
 
     async def cut(self, links: Iterable[Link]) -> None:

@@ -43,7 +43,7 @@ class ResourceLimits:
             raise ValueError("memory_mb and descriptors must not be negative")
 
     @property
-    def needs(self) -> frozenset[str]:
+    def required_capabilities(self) -> frozenset[str]:
         """The `worlds.CAPABILITIES` that these limits require."""
         asked = (self.processor < 1.0, self.memory_mb is not None, self.descriptors is not None)
         names = ("little processor", "little memory", "few descriptors")

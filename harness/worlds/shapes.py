@@ -76,7 +76,7 @@ class Shape:
         """Whether packets are held or trickle, which only splitbrain's own packet handling can do."""
         return self.held or self.trickle_ms > 0
 
-    def needs(self) -> frozenset[str]:
+    def list_required_capabilities(self) -> frozenset[str]:
         """Return the `worlds.CAPABILITIES` that this shape requires."""
         asked = [one.name for one in fields(self) if getattr(self, one.name) != one.default]
         return frozenset(NEEDS[name] for name in asked)

@@ -44,7 +44,7 @@ class Skew:
             raise ValueError(f"a strobe needs a period of 1e-06 s or more, not {self.period:g}")
 
     @property
-    def needs(self) -> frozenset[str]:
+    def required_capabilities(self) -> frozenset[str]:
         """The `worlds.CAPABILITIES` that this skew requires."""
         wrong = {
             "clock offset": self.offset,

@@ -79,7 +79,7 @@ class Watch:
         `ledger`."""
         self._effects = RequestAndEffectReporter(ledger)
 
-    def started(self, node: str, program: AgentRunnerLike) -> None:
+    def on_process_start(self, node: str, program: AgentRunnerLike) -> None:
         """Attach the invariant checkers to the agent that `program` is about to start on `node`.
 
         If a server has lost the file with its id, the checkers treat it as a new server and ignore its
@@ -115,7 +115,7 @@ class Watch:
         )
         self._programs[node] = program
 
-    def stopped(self, node: str) -> None:
+    def on_process_exit(self, node: str) -> None:
         """Record that the node's agent has stopped."""
         if self._steps is not None:
             self._steps.record_stop(node)
@@ -139,7 +139,7 @@ class Watch:
                 text = text.replace(server, name)
             raise InvariantViolated(text) from violation
 
-    def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
+    def classify_records(self, node: str, file: str, data: bytes) -> frozenset[str]:
         """Return the kinds of records in `data`, which `node` is writing to `file`. The simulator uses them
         to decide whether the write triggers an injected power cut (a crash point).
 

@@ -41,7 +41,7 @@ def restore_members() -> None:
     for system in _walk_subclasses(System):
         _add_missing_promise_method(system)
     for cluster in (BaseCluster, SimCluster):  # the bases of all built-in clusters
-        cluster.directory = _get_node_directory  # type: ignore[union-attr]
+        cluster.directory = _get_node_directory
 
 
 def _walk_subclasses(base: Any) -> Iterator[Any]:

@@ -48,7 +48,7 @@ HISTORIES = Path(__file__).parents[1] / "histories"
 
 
 def held_to(model: str, workload: Workload = "list-append") -> Isolation:
-    return Isolation(Transactions(workload, (model,))).here()
+    return Isolation(Transactions(workload, (model,))).as_in_process_checker()
 
 
 def test_snapshot_isolation_that_was_promised_is_kept_whatever_else_is_not(

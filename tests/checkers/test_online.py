@@ -111,7 +111,7 @@ def sets(steps: Choices, *, honest: bool) -> list[Op]:
 
 def follow(follower: OnlineChecker, ops: Iterable[Op]) -> Violation | None:
     for op in ops:
-        violation = follower.event(op)
+        violation = follower.check_event(op)
         if violation is not None:
             assert violation.event == op.index
             return violation
@@ -268,7 +268,7 @@ def test_a_follower_remembers_no_more_than_can_still_matter() -> None:
             ("ok", "read", value),
         ):
             type_, f, carried = op
-            assert follower.event(Op(index, index, type_, 0, f, "x", carried)) is None  # type: ignore[arg-type]
+            assert follower.check_event(Op(index, index, type_, 0, f, "x", carried)) is None  # type: ignore[arg-type]
             index += 1
         key = follower._keys["x"]
         assert key is not None

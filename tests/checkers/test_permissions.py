@@ -83,7 +83,7 @@ def test_a_history_that_proves_nothing_is_unknown(operations, reason):
 def simulate(seed, forgets_revocations):
     """Run the workload's generator on a store with concurrent clients and crashes."""
     random, context, generator = Random(seed), Context.initial(4, seed), PermissionGenerator()
-    context = context.narrow(context.client_mask)
+    context = context.restrict_to_threads(context.client_mask)
     ops, running, assigned, modes, removed = [], {}, {}, {}, set()
 
     def apply(op):
@@ -103,19 +103,26 @@ def simulate(seed, forgets_revocations):
         return value
 
     for step in range(3000):
-        context = context.at(step * 10**7)
+        context = context.with_time(step * 10**7)
         if running and (random.random() < 0.6 or not context.free):
             op, result = running.pop(random.choice(list(running)))
             kind = "info" if random.random() < 0.02 else "ok"
             if kind == "ok" and result is None:
                 running[op.process] = op, apply(op)
                 continue
-            context = context.freed(context.thread(op.process))
-            context = context.crashed(context.thread(op.process)) if kind == "info" else context
+            context = context.with_thread_free(context.get_thread_of_process(op.process))
+            context = (
+                context.with_new_process(context.get_thread_of_process(op.process))
+                if kind == "info"
+                else context
+            )
             ops.append(Op(len(ops), step, kind, op.process, op.f, op.key, result))
         elif (drawn := generator.op(context)) is not PENDING:
             op, generator = drawn
-            running[op.process], context = (op, None), context.busy(context.thread(op.process))
+            running[op.process], context = (
+                (op, None),
+                context.with_thread_busy(context.get_thread_of_process(op.process)),
+            )
             ops.append(Op(len(ops), step, "invoke", op.process, op.f, op.key, op.value))
         else:
             continue

@@ -58,6 +58,7 @@ def format_signature(lines, node):
     )
     code = re.sub(r", ?\)", ")", code.replace("( ", "(").replace(" )", ")")).strip()
     code = re.sub(r"\((self|cls)(, )?", "(", code.removesuffix(" ...").removesuffix(":"))
+    code = code.replace(", metaclass=KeepsOldNames", "")
     if any(getattr(one, "id", "") == "property" for one in getattr(node, "decorator_list", ())):
         return code.removeprefix("def ").replace("() ->", ":")
     return code.replace("def ", "", 1)

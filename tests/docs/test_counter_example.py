@@ -36,7 +36,7 @@ RACY, MENDED = "counter_system:ReplicatedCounter", "counter_system:MendedCounter
 WORKLOAD = "counter_system:Counting"
 SEEDS = range(3)
 
-NO_NETNS = Netns().missing()
+NO_NETNS = Netns().find_setup_problem()
 
 
 class Step(NamedTuple):
@@ -61,7 +61,7 @@ def _there(monkeypatch: pytest.MonkeyPatch) -> None:
 def play(system: str, seed: int, agent: list[str] | None = None) -> SimulatedRun:
     faults = "partition,pause,network"
     plan = SweepPlan(workloads=(WORKLOAD,), nemesis=faults, system=system, agent=agent, nodes=3, servers=3)
-    return simulate_seed(plan.record(WORKLOAD, seed))
+    return simulate_seed(plan.build_test_record(WORKLOAD, seed))
 
 
 def on_system(scenario: Scenario, system: str) -> Scenario:

@@ -12,7 +12,7 @@ from splitbrain.harness import store
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 ROOT = Path(__file__).parents[2]
-NO_NETNS = Netns().missing()
+NO_NETNS = Netns().find_setup_problem()
 REAL = [pytest.mark.nightly, pytest.mark.skipif(NO_NETNS is not None, reason=str(NO_NETNS))]
 
 

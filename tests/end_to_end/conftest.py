@@ -88,6 +88,6 @@ def etcd() -> None:
     """Skips where etcd is not installed, saying how to get it."""
     from splitbrain.harness.systems import Options
 
-    missing = registry.create_system("etcd").missing(Options(nodes=("n1",), servers=1))
+    missing = registry.create_system("etcd").find_setup_problem(Options(nodes=("n1",), servers=1))
     if missing:
         pytest.skip(missing)

@@ -18,7 +18,7 @@ from splitbrain.harness.run.loop import Inspect, Result, run
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.memory import Memory as MemorySystem
-from splitbrain.harness.test import Checker, Client, Follower, Test
+from splitbrain.harness.test import Checker, Client, OnlineChecker, Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 from splitbrain.harness.worlds.memory import MemoryCluster
@@ -78,17 +78,19 @@ class Registers:
     def final_generator(self, test: Test) -> Source:
         return self.final()
 
-    def waits(self, operation: Operation) -> float:
+    def get_blocking_seconds(self, operation: Operation) -> float:
         return 0.0
 
-    def probe(self) -> Operation:
+    def make_probe_operation(self) -> Operation:
         return Operation("read", key=0)
 
     def recovery_seconds(self, test: Test) -> float:
         return self.recovery
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        client = RegisterClient(await test.system.kv(cluster, test.options, node), self.perform)
+        client = RegisterClient(
+            await test.system.open_key_value_client(cluster, test.options, node), self.perform
+        )
         self.opened.append(client)
         return client
 
@@ -133,10 +135,10 @@ class Quiet:
         self.phases: list[str] = []
         self.on_event: Callable[[Op], None] = lambda event: None
 
-    def phase(self, name: str) -> None:
+    def on_phase(self, name: str) -> None:
         self.phases.append(name)
 
-    def event(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         self.on_event(event)
 
 
@@ -149,7 +151,7 @@ class Bench:
     workload: Registers
     world: WatchedWorld = field(default_factory=WatchedWorld)
     observer: Quiet = field(default_factory=Quiet)
-    followers: Sequence[Follower] = ()
+    followers: Sequence[OnlineChecker] = ()
     inspect: Inspect | None = None
 
     def change(self, **changes: Any) -> None:

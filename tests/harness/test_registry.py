@@ -74,7 +74,7 @@ def own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 def test_ones_own_class_is_found_in_the_current_directory(own: str) -> None:
     complete = registry.create_system(f"{own}:Complete")
     assert complete.name == "complete"
-    assert complete.knobs(Random(0)) == {}, "what is optional is inherited"
+    assert complete.draw_random_settings(Random(0)) == {}, "what is optional is inherited"
 
 
 @pytest.mark.parametrize(

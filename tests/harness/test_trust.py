@@ -297,7 +297,7 @@ def test_only_the_user_chooses_the_ssh_world():
         ("mongodb", {"read_concern": "majority", "shards": "2"}),
         ("maelstrom", {"convergence": "1.5"}),
         *(
-            ("proconsul", registry.create_system("proconsul").knobs(Random(seed)))
+            ("proconsul", registry.create_system("proconsul").draw_random_settings(Random(seed)))
             for seed in range(1000, 1006)
         ),
     ],

@@ -55,7 +55,7 @@ def test_whose_log_has_rotted_starts_again_in_the_end_and_reads_it(tmp_path: Pat
         async def rot(node: str, record: str, files: Sequence[str] = ()) -> str | None:
             return "byte 7 of log" if node == "n2" else None
 
-        cluster.rot = rot  # type: ignore[method-assign]
+        cluster.inject_bit_rot = rot  # type: ignore[method-assign]
         disks = package("broken-disk").nemesis
         await disks.invoke(
             environment, Operation("start-disk", {"nodes": ["n2", "n3"], "condition": "rotten"})
@@ -76,7 +76,7 @@ def test_however_many_faults_there_are_a_majority_keeps_its_log(tmp_path: Path) 
             rotten.add(node)
             return "byte 7 of log"
 
-        cluster.rot = rot  # type: ignore[method-assign]
+        cluster.inject_bit_rot = rot  # type: ignore[method-assign]
         disks = package("broken-disk").nemesis
         for target in ("one", "minority") * 10:
             await disks.invoke(environment, Operation("start-disk", [target, "rotten"]))
@@ -99,7 +99,7 @@ def test_a_limit_that_nobody_ran_into_hit_nobody(said: str | None, lacked: list[
         async def starve(node: str, scarcity: ResourceLimits) -> None:
             """It takes no more than that."""
 
-        cluster.starve = starve  # type: ignore[method-assign]
+        cluster.apply_resource_limits = starve  # type: ignore[method-assign]
         cluster.log("n2").write_text("an earlier fault: too many open files\n")
         descriptors = package("descriptors").nemesis
         await descriptors.invoke(environment, Operation("start-descriptors", {"nodes": ["n2"]}))

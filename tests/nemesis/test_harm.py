@@ -18,7 +18,13 @@ from tests.support.nemeses import Watched, on_cluster
 @pytest.mark.parametrize(
     ("nemesis", "kind", "does", "value", "whole"),
     [
-        (ResourceLimitNemesis("memory", KINDS["memory"][0]), "memory", "starve", {}, NO_LIMITS),
+        (
+            ResourceLimitNemesis("memory", KINDS["memory"][0]),
+            "memory",
+            "apply_resource_limits",
+            {},
+            NO_LIMITS,
+        ),
         (DiskNemesis(), "disk", "set_disk", {"condition": "full"}, "ordinary"),
     ],
     ids=["memory", "disk"],

@@ -20,13 +20,13 @@ class Slow:
     def __init__(self) -> None:
         self.tries = 0
 
-    async def is_whole(self, cluster: Any, options: Any) -> bool:
+    async def are_all_servers_members(self, cluster: Any, options: Any) -> bool:
         return True
 
-    async def hand_over(self, cluster: Any, options: Any, node: str) -> bool:
+    async def try_leadership_transfer(self, cluster: Any, options: Any, node: str) -> bool:
         return True
 
-    async def forget(self, cluster: Any, options: Any, node: str) -> None:
+    async def remove_and_wipe_node(self, cluster: Any, options: Any, node: str) -> None:
         self.tries += 1
         if self.tries == 1:
             raise TimeoutError
@@ -76,7 +76,7 @@ def test_a_server_is_replaced_once_the_last_one_is_a_member() -> None:
     """Else a majority could lose its disks. It is restarted meanwhile, and the history says so."""
 
     class Growing(Slow):
-        async def is_whole(self, cluster: Any, options: Any) -> bool:
+        async def are_all_servers_members(self, cluster: Any, options: Any) -> bool:
             return False
 
     class Restarted(Nodes):

@@ -142,11 +142,11 @@ def test_settings_of_etcd_are_flags_and_what_it_refuses_is_told_in_its_words(tmp
 
     on_cluster(tmp_path, work)
     assert "--snapshot-count=7" in commands[0]
-    assert Etcd().missing(options("snapshot-count")) is None
+    assert Etcd().find_setup_problem(options("snapshot-count")) is None
     told = "etcd refuses --nonsense=7: flag provided but not defined: -nonsense"
-    assert Etcd().missing(options("nonsense")) == told
+    assert Etcd().find_setup_problem(options("nonsense")) == told
     later = Options(nodes=NODES, servers=5, upgrade_to=("nonsense=7",))
-    assert Etcd().missing(later) == told
+    assert Etcd().find_setup_problem(later) == told
 
 
 def on_one_node(
@@ -204,7 +204,9 @@ class Kept(Memory):
     def __init__(self) -> None:
         self.done: list[tuple[str, str]] = []
 
-    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
         if node == "n2":
             raise Refused("not now")
         self.done.append((node, operation))
@@ -231,7 +233,7 @@ def test_an_operation_that_hangs_beside_other_faults_is_given_up(tmp_path, monke
     monkeypatch.setattr("splitbrain.nemesis.maintenance.BACKGROUND_SECONDS", 0.01)
 
     class Hanging(Kept):
-        async def operate(self, cluster, options, node, operation):
+        async def perform_maintenance_operation(self, cluster, options, node, operation):
             if node == "n2":
                 await asyncio.Event().wait()
 
@@ -248,13 +250,13 @@ def test_an_operation_that_hangs_beside_other_faults_is_given_up(tmp_path, monke
 def test_etcd_is_compacted_defragmented_and_read_out(tmp_path: Path) -> None:
     async def work(cluster: Cluster, environment: Environment) -> None:
         system, options = Etcd(), environment.options
-        kv = await system.kv(cluster, options, "n1")
+        kv = await system.open_key_value_client(cluster, options, "n1")
         for value in range(3):
             await kv.write("x", value)
         past = {"key": "eA==", "revision": 2}
         assert (await system._request_as_admin(cluster, "n1", "kv/range", past))["kvs"]
         for operation in (*system.operations, "compaction"):
-            await system.operate(cluster, options, "n1", operation)
+            await system.perform_maintenance_operation(cluster, options, "n1", operation)
         with pytest.raises(Refused, match="has been compacted"):
             await system._request_as_admin(cluster, "n1", "kv/range", past)
         assert await kv.read("x") == 2

@@ -550,7 +550,9 @@ def test_real_clocks_jump_drift_and_flicker_and_are_read_until_they_are_right(tm
         clock = package("clock", cluster.capabilities).nemesis
         for kind, needs in (("jump", "offset"), ("drift", "drift"), ("strobe", "strobe")):
             told = await clock.invoke(environment, Operation("start-clock", ["all", kind]))
-            assert {one for skew in clocks.values() for one in skew.needs} == {f"clock {needs}"}
+            assert {one for skew in clocks.values() for one in skew.required_capabilities} == {
+                f"clock {needs}"
+            }
             assert {node: Skew(**one) for node, one in told["clocks"].items()} == clocks
         await clock.invoke(environment, Operation("stop-clock"))
         told = await clock.invoke(environment, Operation("check-offsets"))
@@ -605,7 +607,7 @@ def test_what_has_rotted_needs_no_disk_that_can_be_harmed(tmp_path: Path) -> Non
         async def rot(node: str, record: str, files: Sequence[str] = ()) -> str | None:
             return "byte 7 of log"
 
-        cluster.rot = rot  # type: ignore[method-assign]
+        cluster.inject_bit_rot = rot  # type: ignore[method-assign]
         disks = package("broken-disk").nemesis
         told = await disks.invoke(environment, Operation("start-disk", ["one", "rotten"]))
         assert [*told["damaged"].values()] == ["byte 7 of log"]

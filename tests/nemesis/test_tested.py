@@ -21,7 +21,9 @@ from tests.support.fault_histories import ALONE, CUT, HEAL, judge
 
 def record(nemesis, seed=1, workload="register", nodes=3, **fields):
     fields = {"servers": nodes, "rate": 10.0, "time_limit": 6.0, **fields}
-    return SweepPlan(workloads=(workload,), nemesis=nemesis, nodes=nodes, **fields).record(workload, seed)
+    return SweepPlan(workloads=(workload,), nemesis=nemesis, nodes=nodes, **fields).build_test_record(
+        workload, seed
+    )
 
 
 def run(nemesis, **fields):

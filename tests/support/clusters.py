@@ -22,7 +22,7 @@ def run_on(system, options, directory, use):
         try:
             for step in (system.install, system.start):
                 await asyncio.gather(*(step(cluster, options, node) for node in options.nodes))
-            await system.form(cluster, options)
+            await system.join_nodes_into_cluster(cluster, options)
             await system.await_ready(cluster, options, TIMEOUT)
             async with asyncio.timeout(TIMEOUT):
                 await use(cluster)
@@ -41,5 +41,8 @@ async def agreed_copy(system, cluster, options):
     """Wait until all replicas are equal, and return their values."""
     bugs = []
     found = await compare_replicas(system, cluster, options, TIMEOUT / 2, bugs.append)
-    assert (bugs, found["differences"], found["nodes"]) == ([], {}, list(system.replicas(options)))
-    return {key: one.value for key, one in (await system.copy(cluster, options, options.nodes[0])).items()}
+    assert (bugs, found["differences"], found["nodes"]) == ([], {}, list(system.list_replica_nodes(options)))
+    return {
+        key: one.value
+        for key, one in (await system.read_local_replica(cluster, options, options.nodes[0])).items()
+    }

@@ -12,7 +12,7 @@ from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 STRICT = Path(__file__).parents[1] / "harness" / "systems" / "programs" / "strict.py"
-real = pytest.mark.skipif(Netns().missing() is not None, reason=str(Netns().missing()))
+real = pytest.mark.skipif(Netns().find_setup_problem() is not None, reason=str(Netns().find_setup_problem()))
 
 
 def scenario(workload: str, program: Path, *arguments: str, **fields: Any) -> Scenario:

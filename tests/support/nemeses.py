@@ -41,7 +41,7 @@ class Watched(MemoryCluster):
         self.shaped: list[Mapping[Link, Shape]] = []
         self.shaped_often = asyncio.Event()
 
-    async def set_trap(
+    async def set_crash_point(
         self, node: str, step: Any, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
         self.traps[node] = sprung

@@ -38,7 +38,9 @@ def require_syscall_faults():
     from splitbrain.harness.worlds.netns.cluster import Netns
 
     world = Netns()
-    if (why := world.missing() or world.forbidden().get("write trap")) is not None:
+    if (
+        why := world.find_setup_problem() or world.explain_missing_capabilities().get("write trap")
+    ) is not None:
         pytest.skip(why)
 
 
@@ -46,7 +48,7 @@ def _fuse_missing():
     from splitbrain.harness.worlds.netns.cluster import Netns
 
     world = Netns()
-    return world.missing() or world.forbidden().get("power")
+    return world.find_setup_problem() or world.explain_missing_capabilities().get("power")
 
 
 def record(item, report):

@@ -178,8 +178,12 @@ def _name_in(line):
 
 
 def _problem(owner, line):
+    from splitbrain._compat.renamed import get_renamed_methods
+
     if line.startswith("requires:"):
-        added = (_required_members(owner) or set()) - set(line.split())
+        # An implementation may define a renamed method under its old name: see tests/compat/test_renamed.py.
+        new_names = {get_renamed_methods(owner).get(name) for name in line.split()}
+        added = (_required_members(owner) or set()) - set(line.split()) - new_names
         return added and f"existing implementations lack {', '.join(sorted(added))}"
     name = _name_in(line)
     if not hasattr(owner, name) and not (inspect.isclass(owner) and name in _members(owner)):

@@ -24,7 +24,7 @@ from splitbrain.impl.state import Store
 
 def run(workload: str, time_limit: float, nodes: int = 3, seed: int = 1, **plan: Any) -> SimulatedRun:
     plan = {"nemesis": "partition", "time_limit": time_limit, "nodes": nodes, "servers": nodes, **plan}
-    return simulate_seed(SweepPlan(workloads=(workload,), **plan).record(workload, seed))
+    return simulate_seed(SweepPlan(workloads=(workload,), **plan).build_test_record(workload, seed))
 
 
 def first_failure(workload: str, time_limit: float, nodes: int = 3, **plan: Any) -> SimulatedRun:

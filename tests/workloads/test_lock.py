@@ -51,12 +51,15 @@ def test_who_has_a_lock_uses_it_and_frees_it() -> None:
 
 def run() -> SimulatedRun:
     plan = SweepPlan(workloads=("lock",), nemesis="partition", nodes=3, servers=3, rate=20.0, time_limit=8.0)
-    return simulate_seed(plan.record("lock", 1))
+    return simulate_seed(plan.build_test_record("lock", 1))
 
 
 @pytest.mark.parametrize("f", ["acquire", "use"])
 def test_the_holder_of_a_mutex_is_not_replaced_while_its_answer_may_still_come(f: str) -> None:
-    assert Mutex().waits(Operation(f)) > Scenario(workload="mutex", time_limit=1.0).operation_timeout
+    assert (
+        Mutex().get_blocking_seconds(Operation(f))
+        > Scenario(workload="mutex", time_limit=1.0).operation_timeout
+    )
 
 
 def test_a_client_whose_release_is_refused_is_closed() -> None:

@@ -39,9 +39,9 @@ def drive(monkeypatch, fault=None, burst=None):
 
     async def run():
         context, generator = Context.initial(4, 1), RevisionGenerator((WatcherState(),) * 4, burst=burst)
-        context = context.narrow(context.client_mask)
+        context = context.restrict_to_threads(context.client_mask)
         for _ in range(3000):
-            op, generator = generator.op(context.at(len(ops) * 10**6))
+            op, generator = generator.op(context.with_time(len(ops) * 10**6))
             ops.append(Op(len(ops), len(ops), "invoke", op.process, op.f, op.key, op.value))
             try:
                 kind, value, error = "ok", await clients[op.process].invoke(op), None

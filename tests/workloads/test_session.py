@@ -47,7 +47,7 @@ def test_it_goes_on_when_operations_fail_and_clients_crash() -> None:
 
 
 def test_at_the_end_every_session_does_what_each_guarantee_is_about() -> None:
-    test: Any = SimpleNamespace(final_threads=4)
+    test: Any = SimpleNamespace(final_thread_count=4)
     begun = filter_invocations(
         simulate_successes(gen.clients(Session().final_generator(test)), concurrency=4)
     )

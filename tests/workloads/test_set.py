@@ -29,5 +29,5 @@ MISSED_AT_ONCE = History(
     ],
 )
 def test_a_read_that_may_lag_proves_no_loss(reads: Any, final: bool, valid: str) -> None:
-    test = Scenario(workload="set", reads=reads, final=final, time_limit=1.0).test()
+    test = Scenario(workload="set", reads=reads, final=final, time_limit=1.0).build_test()
     assert test.workload.checkers(test)[0].check(MISSED_AT_ONCE).valid == valid

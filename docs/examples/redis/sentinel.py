@@ -40,7 +40,7 @@ class Redis(System):
         server = f"cd data && exec redis-server ../redis.conf --appendfsync {sync}"
         await cluster.start(node, ["sh", "-c", f"redis-sentinel sentinel.conf & {server}"], {}, user="redis")
 
-    async def settled(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         ask = ["sh", "-c", "redis-cli role; redis-cli -p 26379 info sentinel"]
         said = [(await cluster.run(node, ask)).stdout.decode() for node in options.nodes]
         replicas = len(said) - 1
@@ -60,7 +60,7 @@ class Redis(System):
             (node for node in options.nodes if 2 * said.count(cluster.address(node)) > len(said)), None
         )
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         return await cluster.client(RedisKV, [cluster.address(other) for other in nearest_first], at=node)
 

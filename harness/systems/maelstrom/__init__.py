@@ -44,7 +44,7 @@ class Maelstrom(System):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         try:
             settings = Settings.parse(options.extra)
-        except ValueError:  # `missing` reports the error
+        except ValueError:  # `find_setup_problem` reports the error
             settings = Settings()
         lag = settings.convergence
         at_last = f"{lag:g} s after the last write and fault"
@@ -62,7 +62,7 @@ class Maelstrom(System):
         total = settings.availability == "total"
         return {name: replace(one, source=SOURCE, totally_available=total) for name, one in promises.items()}
 
-    def missing(self, options: Options) -> str | None:
+    def find_setup_problem(self, options: Options) -> str | None:
         """Return why the `--agent` program cannot be run with these options, or None if it can."""
         if not options.agent:
             return "name the program to test: --agent=./node.py"
@@ -122,13 +122,13 @@ class Maelstrom(System):
         }
         return found[1] in lasting or starting_for > ELECTION_SECONDS
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return Client(self._get_or_create_hub(cluster, options), node)
 
     def recovery_bound(self, options: Options) -> float:
         return 10.0
 
-    def steps(self) -> Sequence[Mapping[str, Any]]:
+    def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:
         return () if self._hub is None else self._hub.journal.list_message_records()
 
     def _get_or_create_hub(self, cluster: Cluster, options: Options) -> RelayHub:

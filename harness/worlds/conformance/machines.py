@@ -22,7 +22,7 @@ from splitbrain.harness.worlds.conformance.suite import (
 @check("power", name="a_node_without_power_says_nothing_until_it_is_started_again")
 async def a_powered_off_node_is_silent_until_restarted(probes: Probes) -> None:
     await probes.start()
-    async with probes.stream("n1") as (reader, _):
+    async with probes.open_connection("n1") as (reader, _):
         await probes.cluster.power_off("n1")
         assert not probes.cluster.running("n1")
         assert await probes.is_silent("n1"), "a node without power must not refuse connections"
@@ -82,10 +82,10 @@ async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
     await probes.ask("n1", "append", "x")
     assert await probes.ask("n1", "sync") is None, "a crash point must trigger only once"
     before = await probes.ask("n1", "read")
-    await probes.cluster.set_trap("n1", step, "any", sprung.set)
+    await probes.cluster.set_crash_point("n1", step, "any", sprung.set)
     await probes.ask("n1", "append", "y")
     assert not sprung.is_set(), "a write without a sync must not trigger a crash point"
-    async with probes.stream("n1") as stream:
+    async with probes.open_connection("n1") as stream:
         answer = asyncio.ensure_future(exchange(*stream, "sync"))
         async with asyncio.timeout(suite.PATIENCE_SECONDS):
             await sprung.wait()
@@ -103,8 +103,8 @@ async def a_crash_point_does_not_close_connections(probes: Probes) -> None:
     sprung = asyncio.Event()
     await probes.start("n1")
     await probes.ask("n1", "append", "x")
-    await probes.cluster.set_trap("n1", "written", "any", sprung.set)
-    async with probes.stream("n1") as stream:
+    await probes.cluster.set_crash_point("n1", "written", "any", sprung.set)
+    async with probes.open_connection("n1") as stream:
         answer = asyncio.ensure_future(exchange(*stream, "sync"))
         async with asyncio.timeout(suite.PATIENCE_SECONDS):
             await sprung.wait()
@@ -116,14 +116,14 @@ async def a_crash_point_does_not_close_connections(probes: Probes) -> None:
 
 @check("flush trap", name="a_trap_goes_when_it_is_cleared_and_with_its_process")
 async def clearing_or_process_exit_removes_a_crash_point(probes: Probes) -> None:
-    """Check that a crash point is removed by `clear_traps`, and also when the node's process exits."""
+    """Check that a crash point is removed by `clear_crash_points`, and also when the node's process exits."""
     sprung: list[str] = []
-    await assert_raises(InjectionError, probes.cluster.set_trap("n1", "written", "any"))
+    await assert_raises(InjectionError, probes.cluster.set_crash_point("n1", "written", "any"))
     await probes.start("n1", "n2")
-    await probes.cluster.set_trap("n1", "synced", "any", lambda: sprung.append("cleared"))
-    await probes.cluster.clear_traps("n1")
-    await probes.cluster.clear_traps("n1")
-    await probes.cluster.set_trap("n2", "synced", "any", lambda: sprung.append("of a former process"))
+    await probes.cluster.set_crash_point("n1", "synced", "any", lambda: sprung.append("cleared"))
+    await probes.cluster.clear_crash_points("n1")
+    await probes.cluster.clear_crash_points("n1")
+    await probes.cluster.set_crash_point("n2", "synced", "any", lambda: sprung.append("of a former process"))
     await probes.cluster.kill("n2")
     await probes.start("n2")
     for node in ("n1", "n2"):
@@ -141,7 +141,7 @@ async def disks_can_be_swapped_and_wiped(probes: Probes) -> None:
     await probes.ask("n1", "append", "first")
     await probes.cluster.kill("n1")
     await probes.cluster.kill("n2")
-    await probes.cluster.exchange("n1", "n2")
+    await probes.cluster.swap_disks_of_nodes("n1", "n2")
     await probes.start("n1", "n2")
     assert [await probes.ask(node, "read") for node in ("n1", "n2")] == [None, "first"]
     await probes.cluster.kill("n2")
@@ -316,13 +316,13 @@ async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: Probes) 
 
 @check("rotten disk", name="rot_changes_what_is_safe_on_the_disk_and_says_what")
 async def bit_rot_corrupts_synced_data_and_is_reported(probes: Probes) -> None:
-    """Check that `rot` corrupts synced data, and returns a description of the damage."""
+    """Check that `inject_bit_rot` corrupts synced data, and returns a description of the damage."""
     await probes.start("n1")
-    assert await probes.cluster.rot("n1", "any") is None, "an empty disk has nothing to corrupt"
+    assert await probes.cluster.inject_bit_rot("n1", "any") is None, "an empty disk has nothing to corrupt"
     text = "0123456789" * 10
     await probes.ask("n1", "append", text)
     assert await probes.ask("n1", "sync") is None
-    description = await probes.cluster.rot("n1", "any")
+    description = await probes.cluster.inject_bit_rot("n1", "any")
     assert description
     await probes.cluster.kill("n1")
     await probes.start("n1")
@@ -334,11 +334,13 @@ async def bit_rot_corrupts_synced_data_and_is_reported(probes: Probes) -> None:
 @check("misdirected disk", name="a_misdirected_sector_is_found_elsewhere_and_not_in_its_place")
 async def a_misdirected_write_moves_a_sector(probes: Probes) -> None:
     await probes.start("n1")
-    assert await probes.cluster.misdirect("n1", "any") is None, "an empty disk has nothing to corrupt"
+    assert await probes.cluster.inject_misdirected_write("n1", "any") is None, (
+        "an empty disk has nothing to corrupt"
+    )
     text = "".join(f"{number:08}" for number in range(2048))
     await probes.ask("n1", "append", text)
     assert await probes.ask("n1", "sync") is None
-    description = await probes.cluster.misdirect("n1", "any")
+    description = await probes.cluster.inject_misdirected_write("n1", "any")
     assert description
     await probes.cluster.kill("n1")
     await probes.start("n1")

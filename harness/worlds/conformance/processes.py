@@ -115,7 +115,7 @@ async def stop_lets_the_process_exit_gracefully(probes: Probes) -> None:
     await probes.start("n1", "n2")
     await probes.cluster.stop("n1")
     assert not probes.cluster.running("n1")
-    assert await probes.refuses("n1")
+    assert await probes.is_refusing_connections("n1")
     assert "asked to stop" in probes.cluster.log("n1").read_text()
     assert probes.cluster.exits == [Exit("n1", "exit status 0", expected=True)]
     assert probes.cluster.running("n2")
@@ -125,7 +125,7 @@ async def stop_lets_the_process_exit_gracefully(probes: Probes) -> None:
 async def stop_kills_a_process_that_ignores_sigterm(probes: Probes) -> None:
     await probes.start("n1", arguments=["stubborn"])
     await probes.cluster.stop("n1", timeout=suite.SILENCE_SECONDS)
-    assert await probes.refuses("n1")
+    assert await probes.is_refusing_connections("n1")
     assert "asked to stop" in probes.cluster.log("n1").read_text()
     assert probes.cluster.exits == [Exit("n1", "killed by SIGKILL", expected=True)]
 
@@ -173,7 +173,7 @@ async def a_command_that_does_not_end_is_killed(probes: Probes) -> None:
 @check()
 async def closing_ends_everything_and_may_be_repeated(probes: Probes) -> None:
     await probes.start("n1")
-    async with probes.stream("n1") as (reader, writer):
+    async with probes.open_connection("n1") as (reader, writer):
         await exchange(reader, writer, "say", "last words")
         await probes.cluster.close()
         await assert_closed(reader)
@@ -187,7 +187,7 @@ async def closing_the_cluster_kills_background_processes(probes: Probes) -> None
     await probes.start("n1")
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
-    async with probes.stream("n1", DAEMON_PORT) as (reader, _):
+    async with probes.open_connection("n1", DAEMON_PORT) as (reader, _):
         await probes.cluster.close()
         await assert_closed(reader)
 
@@ -204,8 +204,8 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "pause": lambda: cluster.pause("n1"),
         "cut": lambda: cluster.cut([("n1", "n2")]),
         "power": lambda: cluster.power_off("n1"),
-        "crash point": lambda: cluster.set_trap("n1", "written", "vote"),
-        "flush trap": lambda: cluster.set_trap("n1", "written", "any"),
+        "crash point": lambda: cluster.set_crash_point("n1", "written", "vote"),
+        "flush trap": lambda: cluster.set_crash_point("n1", "written", "any"),
         "loss": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5)}),
         "duplication": lambda: cluster.shape({("n1", "n2"): Shape(twice=0.5)}),
         "delay": lambda: cluster.shape({("n1", "n2"): Shape(latency_ms=1.0)}),
@@ -214,9 +214,9 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "bandwidth": lambda: cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)}),
         "protocols": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5, protocol="udp")}),
         "resets": lambda: await_and_discard(cluster.reset([("n1", "n2")])),
-        "little processor": lambda: cluster.starve("n1", ResourceLimits(processor=0.5)),
-        "little memory": lambda: cluster.starve("n1", ResourceLimits(memory_mb=1.0)),
-        "few descriptors": lambda: cluster.starve("n1", ResourceLimits(descriptors=1)),
+        "little processor": lambda: cluster.apply_resource_limits("n1", ResourceLimits(processor=0.5)),
+        "little memory": lambda: cluster.apply_resource_limits("n1", ResourceLimits(memory_mb=1.0)),
+        "few descriptors": lambda: cluster.apply_resource_limits("n1", ResourceLimits(descriptors=1)),
         "clock offset": lambda: cluster.set_clock("n1", Skew(1.0)),
         "clock drift": lambda: cluster.set_clock("n1", Skew(drift=0.1)),
         "clock strobe": lambda: cluster.set_clock("n1", Skew(strobe=1.0, period=1.0)),
@@ -227,8 +227,8 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "full disk": lambda: cluster.set_disk("n1", "full"),
         "failing disk": lambda: cluster.set_disk("n1", "failing"),
         "read-only disk": lambda: cluster.set_disk("n1", "read-only"),
-        "rotten disk": lambda: await_and_discard(cluster.rot("n1", "any")),
-        "misdirected disk": lambda: await_and_discard(cluster.misdirect("n1", "any")),
+        "rotten disk": lambda: await_and_discard(cluster.inject_bit_rot("n1", "any")),
+        "misdirected disk": lambda: await_and_discard(cluster.inject_misdirected_write("n1", "any")),
         "write trap": lambda: _arm_syscall_fault(cluster, "write"),
         "sync trap": lambda: _arm_syscall_fault(cluster, "sync"),
         "rename trap": lambda: _arm_syscall_fault(cluster, "rename"),
@@ -252,7 +252,7 @@ async def a_killed_node_is_gone_when_kill_returns(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.kill("n1")
     assert not probes.cluster.running("n1")
-    assert await probes.refuses("n1")
+    assert await probes.is_refusing_connections("n1")
     assert probes.cluster.exits == [Exit("n1", "killed by SIGKILL", expected=True)]
     assert await probes.ask("n2", "pid")
     assert await probes.ask("n3", "pid")
@@ -264,7 +264,7 @@ async def kill_reaches_daemons_that_ignore_every_signal_they_can(probes: Probes)
     await probes.ask("n1", "daemon")
     assert await probes.ask("n1", "pid", port=DAEMON_PORT)
     await probes.cluster.kill("n1")
-    assert await probes.refuses("n1", DAEMON_PORT)
+    assert await probes.is_refusing_connections("n1", DAEMON_PORT)
 
 
 @check("kill", "commands")
@@ -314,7 +314,7 @@ async def killing_a_node_where_nothing_runs_does_nothing(probes: Probes) -> None
 @check("pause")
 async def a_paused_node_is_silent_and_answers_when_resumed(probes: Probes) -> None:
     await probes.start()
-    async with probes.stream("n1") as stream:
+    async with probes.open_connection("n1") as stream:
         await _assert_pause_delays_response(probes, stream)
     assert probes.cluster.exits == []
 
@@ -324,7 +324,7 @@ async def pause_and_resume_reach_daemons(probes: Probes) -> None:
     await probes.start()
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
-    async with probes.stream("n1", DAEMON_PORT) as stream:
+    async with probes.open_connection("n1", DAEMON_PORT) as stream:
         await _assert_pause_delays_response(probes, stream)
 
 
@@ -361,7 +361,7 @@ async def a_paused_node_can_be_paused_again_and_killed(probes: Probes) -> None:
     await probes.cluster.pause("n1")
     await probes.cluster.pause("n1")
     await probes.cluster.kill("n1")
-    assert await probes.refuses("n1")
+    assert await probes.is_refusing_connections("n1")
     await probes.start("n1")
 
 
@@ -378,12 +378,12 @@ async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
 async def memory_and_descriptor_limits_apply_until_removed(probes: Probes) -> None:
     """Check that limits on memory and file descriptors make allocations and opens fail, until removed."""
     await probes.start("n1")
-    async with probes.stream("n1") as stream:
+    async with probes.open_connection("n1") as stream:
         assert await exchange(*stream, "allocate", 200)
-        await probes.cluster.starve("n1", ResourceLimits(memory_mb=100.0, descriptors=0))
+        await probes.cluster.apply_resource_limits("n1", ResourceLimits(memory_mb=100.0, descriptors=0))
         assert await exchange(*stream, "append", "kept") == "EMFILE"
         assert not await exchange(*stream, "allocate", 200)
-        await probes.cluster.starve("n1", NO_LIMITS)
+        await probes.cluster.apply_resource_limits("n1", NO_LIMITS)
         assert await exchange(*stream, "append", "kept") is None
         assert await exchange(*stream, "allocate", 200)
 
@@ -392,11 +392,11 @@ async def memory_and_descriptor_limits_apply_until_removed(probes: Probes) -> No
 async def a_cpu_limit_throttles_the_process_until_removed(probes: Probes) -> None:
     """Check that a CPU limit stops and continues the process repeatedly, until it is removed."""
     await probes.start()
-    await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
+    await probes.cluster.apply_resource_limits("n1", ResourceLimits(processor=0.5))
     await _await_throttling(probes)
-    async with probes.stream("n1") as stream:
+    async with probes.open_connection("n1") as stream:
         await _assert_pause_delays_response(probes, stream)
-    await probes.cluster.starve("n1", NO_LIMITS)
+    await probes.cluster.apply_resource_limits("n1", NO_LIMITS)
     before = await probes.ask("n1", "continuations")
     await asyncio.sleep(suite.SILENCE_SECONDS)
     assert await probes.ask("n1", "continuations") == before
@@ -414,7 +414,7 @@ async def a_cpu_limit_works_after_pause_kill_and_restart(probes: Probes) -> None
     await probes.cluster.pause("n1")
     await probes.cluster.kill("n1")
     await probes.start("n1")
-    await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
+    await probes.cluster.apply_resource_limits("n1", ResourceLimits(processor=0.5))
     await _await_throttling(probes)
 
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness.worlds import Cluster, Link, World
 
 NODES = ("n1", "n2", "n3")
@@ -247,8 +248,8 @@ def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
     """Return the conformance checks that apply to the world, according to its capabilities.
 
     `besides` lists capabilities to assume in addition to `world.capabilities`. For a
-    `worlds.HostDependentWorld`, pass `world.besides()`. One of the checks verifies that the world refuses the
-    faults that it does not support.
+    `worlds.HostDependentWorld`, pass `world.detect_extra_capabilities()`. One of the checks verifies that the
+    world refuses the faults that it does not support.
     """
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
@@ -272,6 +273,7 @@ class Probes:
     requests."""
 
     def __init__(self, cluster: Cluster, probe: Sequence[str] | None = None) -> None:
+        accept_old_names(cluster, Cluster)
         self.cluster = cluster
         self._probe = probe
         self._rounds = 0
@@ -289,12 +291,12 @@ class Probes:
         async with asyncio.timeout(PATIENCE_SECONDS):
             while True:
                 try:
-                    async with self.stream(node, port) as (reader, writer):
+                    async with self.open_connection(node, port) as (reader, writer):
                         return await exchange(reader, writer, *request)
                 except ConnectionRefusedError:
                     await asyncio.sleep(0.01)
 
-    async def dials(self, node: str, name: str, other: str) -> bool:
+    async def can_connect(self, node: str, name: str, other: str) -> bool:
         """Make the test program on `node` open a TCP connection to the node `other`. Return whether that
         worked.
 
@@ -309,7 +311,7 @@ class Probes:
         return True
 
     @asynccontextmanager
-    async def stream(
+    async def open_connection(
         self, node: str, port: int = PROBE_PORT
     ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
         """Open a client connection to the node for the duration of the block."""
@@ -323,10 +325,10 @@ class Probes:
         finally:
             transport.abort()
 
-    async def refuses(self, node: str, port: int = PROBE_PORT) -> bool:
+    async def is_refusing_connections(self, node: str, port: int = PROBE_PORT) -> bool:
         """Return whether the node refuses a connection to the port."""
         try:
-            async with self.stream(node, port):
+            async with self.open_connection(node, port):
                 return False
         except ConnectionRefusedError:
             return True
@@ -335,12 +337,12 @@ class Probes:
         """Return whether a connection attempt to the node gets no response at all, not even a refusal."""
         try:
             async with asyncio.timeout(SILENCE_SECONDS):
-                await self.refuses(node)
+                await self.is_refusing_connections(node)
         except TimeoutError:
             return True
         return False
 
-    async def links_that_pass(self, at_least: Collection[Link]) -> set[Link]:
+    async def find_working_links(self, at_least: Collection[Link]) -> set[Link]:
         """Send datagrams over every link, and return the links on which they arrive.
 
         `at_least` lists the links that are expected to work. The method waits for their datagrams until the
@@ -369,8 +371,14 @@ class Probes:
 
     async def assert_passing(self, links: Collection[Link]) -> None:
         """Assert that datagrams arrive on these links and on no other."""
-        passing = await self.links_that_pass(links)
+        passing = await self.find_working_links(links)
         assert passing == set(links), f"{sorted(passing)} pass instead of {sorted(links)}"
+
+    # The names of earlier releases.
+    dials = can_connect
+    refuses = is_refusing_connections
+    links_that_pass = find_working_links
+    stream = open_connection
 
 
 async def exchange(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *request: Any) -> Any:

@@ -55,7 +55,7 @@ async def a_kill_at_the_third_write_keeps_two_and_reaches_daemons(probes: Probes
     await probes.ask("n1", "append", "1")
     await probes.ask("n1", "append", "2", port=DAEMON_PORT)
     async with _send_request(probes, "append", "3"):
-        await _await_condition(lambda: probes.refuses("n1", DAEMON_PORT))
+        await _await_condition(lambda: probes.is_refusing_connections("n1", DAEMON_PORT))
     await _get_cluster(probes).disarm_syscall_fault("n1")
     assert [(record.node, record.expected) for record in probes.cluster.exits] == [("n1", True)]
     await probes.start("n1")
@@ -145,7 +145,7 @@ async def _hold_append(probes: Probes, fault: SyscallFault) -> AsyncIterator[asy
 @asynccontextmanager
 async def _send_request(probes: Probes, *request: str) -> AsyncIterator[asyncio.Future[Any]]:
     """Send a request to n1, and yield the future of its response, which may never come."""
-    async with probes.stream("n1") as stream:
+    async with probes.open_connection("n1") as stream:
         response = asyncio.ensure_future(exchange(*stream, *request))
         try:
             yield response

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds import Completed, Exit, InjectionError, SetupError
+from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, SetupError
 from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, Engine
 from splitbrain.harness.worlds.docker.local import SOCKET
@@ -306,7 +306,7 @@ class AdoptedCluster(ContainerCluster):
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         """Run a command in the node's container.
 
         If the container is stopped or paused, the command fails with status 255.

@@ -15,7 +15,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from splitbrain.harness.worlds import DEFAULT_PACKAGES, Completed, SetupError
+from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
@@ -64,7 +65,7 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 """The privileges that a node's container needs to mount its FUSE disk and set its interface down."""
 
 
-class Docker:
+class Docker(metaclass=KeepsOldNames):
     """The `docker` world.
 
     Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstallingWorld`,
@@ -88,14 +89,14 @@ class Docker:
     def adopts(self) -> bool:
         return self.options["containers"] is not None
 
-    def missing(self) -> str | None:
+    def find_setup_problem(self) -> str | None:
         try:
             Engine().close()
         except SetupError as error:
             return str(error)
         return None
 
-    def places(self) -> Sequence[str] | None:
+    def list_configured_hosts(self) -> Sequence[str] | None:
         """Return the containers to adopt, or None if the world creates its own."""
         if (named := self.options["containers"]) is None:
             return None
@@ -108,10 +109,10 @@ class Docker:
             raise SetupError(f"--containers={named}: names {', '.join(twice)} twice")
         return containers
 
-    def shaped_by(self) -> str:
+    def get_traffic_shaper_name(self) -> str:
         return self._detect_features().shaped_by
 
-    def besides(self) -> frozenset[str]:
+    def detect_extra_capabilities(self) -> frozenset[str]:
         return (
             CLOCK_CAPABILITIES
             | DISK_CAPABILITIES
@@ -119,9 +120,9 @@ class Docker:
             | RESOURCE_CAPABILITIES
             | RESET_CAPABILITIES
             | SYSCALL_CAPABILITIES
-        ) - self.forbidden().keys()
+        ) - self.explain_missing_capabilities().keys()
 
-    def forbidden(self) -> Mapping[str, str]:
+    def explain_missing_capabilities(self) -> Mapping[str, str]:
         probed = self._detect_features()
         missing = [(RESET_CAPABILITIES, probed.resets_missing)]
         if self.adopts:
@@ -199,7 +200,7 @@ class Docker:
             raise SetupError(
                 f"a docker cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
             )
-        containers = self.places()
+        containers = self.list_configured_hosts()
         engine = await run_on_thread(Engine)
         try:
             own = image = await run_on_thread(images.build_default_image, engine, self.tell)
@@ -419,5 +420,5 @@ class DockerCluster(ContainerCluster):
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         return await self._hosts[node].run(argv, self._image.environment, timeout, user)

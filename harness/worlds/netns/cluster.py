@@ -28,7 +28,8 @@ from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from splitbrain import ROOT
-from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, linux, shapes
+from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain.harness.worlds import CommandResult, InjectionError, Link, SetupError, Shape, linux, shapes
 from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
@@ -63,7 +64,7 @@ _END_TIMEOUT_SECONDS = 30.0
 _LOG = "netns.log"
 
 
-class Netns:
+class Netns(metaclass=KeepsOldNames):
     """The `netns` world.
 
     Implements `World`, `OnDemandFeatureWorld`, `TrafficShapingWorld` and `HostDependentWorld`.
@@ -76,25 +77,25 @@ class Netns:
     def __init__(self) -> None:
         self.needed: frozenset[str] = frozenset()
 
-    def missing(self) -> str | None:
+    def find_setup_problem(self) -> str | None:
         """Return why this machine cannot run the `netns` world and how to fix that, or None if it can.
 
         To find out, a subprocess creates a small cluster.
         """
         return _detect_features().missing
 
-    def shaped_by(self) -> str:
+    def get_traffic_shaper_name(self) -> str:
         return _require_netns_support().shaped_by
 
-    def besides(self) -> frozenset[str]:
-        forbidden = self.forbidden()
+    def detect_extra_capabilities(self) -> frozenset[str]:
+        forbidden = self.explain_missing_capabilities()
         return frozenset(
             ability
             for ability in CLOCK_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES | SYSCALL_CAPABILITIES
             if ability not in forbidden
         )
 
-    def forbidden(self) -> Mapping[str, str]:
+    def explain_missing_capabilities(self) -> Mapping[str, str]:
         probed = _require_netns_support()
         return {
             ability: why
@@ -292,7 +293,7 @@ class NetnsCluster(DiskFaultCluster):
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
     async def cut(self, links: Iterable[Link]) -> None:

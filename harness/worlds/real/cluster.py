@@ -102,13 +102,13 @@ class RealCluster(ABC):
     async def resume(self, node: str) -> None:
         await self._hosts[node].request({"op": "resume"})
 
-    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
-        if missing := scarcity.needs - self.capabilities:
+    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
+        if missing := scarcity.required_capabilities - self.capabilities:
             raise make_unsupported_error(self, *sorted(missing))
         await self._hosts[node].request({"op": "starve", "scarcity": asdict(scarcity)})
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        if missing := skew.needs - self.capabilities:
+        if missing := skew.required_capabilities - self.capabilities:
             raise make_unsupported_error(self, *sorted(missing))
         await self._hosts[node].request({"op": "clock", "skew": asdict(skew)})
 

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, BinaryIO
 
-from splitbrain.harness.worlds import Completed, Exit, InjectionError, Link, SetupError, Shape
+from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, Link, SetupError, Shape
 from splitbrain.harness.worlds.links.reset import Connection
 
 _MESSAGE_BYTES_MAX = 1 << 20
@@ -247,7 +247,7 @@ class NodeHandle:
 
     async def run(
         self, argv: Sequence[str], env: Mapping[str, str], timeout: float, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         """Run a command on the node and wait for it to exit.
 
         Raises SetupError if it cannot be started. After `timeout` seconds, kills it and raises TimeoutError.
@@ -276,7 +276,7 @@ class NodeHandle:
         finally:
             for output in outputs:
                 output.close()
-        return Completed(os.waitstatus_to_exitcode(status), stdout, stderr)
+        return CommandResult(os.waitstatus_to_exitcode(status), stdout, stderr)
 
     def close(self) -> None:
         """Close the channel, which makes the init exit and kills the node's processes. Idempotent."""

@@ -38,7 +38,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
         if self._has_disks and not self.running(node):
-            await self.clear_traps(node)
+            await self.clear_crash_points(node)
             await self._hosts[node].request({"op": "kill"})  # no process may have a file open
             await self._hosts[node].request({"op": "boot"})
 
@@ -46,32 +46,32 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         if not self._has_disks:
             await super().power_off(node)
         if self.running(node):
-            await self.clear_traps(node)
+            await self.clear_crash_points(node)
             await self._abandon_syscall_fault(node)
             for step in POWER_CUT_STEPS:
                 await self._hosts[node].request({"op": step})
 
-    async def set_trap(
+    async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
         if not self._has_disks or record != "any":
-            await super().set_trap(node, step, record, sprung)
+            await super().set_crash_point(node, step, record, sprung)
         if not self.running(node):
             raise InjectionError(f"{node} is not running")
         self._traps[node] = sprung or (lambda: None)
         await self._hosts[node].request({"op": "trap", "step": step})
 
-    async def clear_traps(self, node: str) -> None:
+    async def clear_crash_points(self, node: str) -> None:
         if node in self._traps:
             await self._hosts[node].request({"op": "trap", "step": None})
             self._traps.pop(node, None)  # if it triggered first, the exit has already been reported
 
     async def kill(self, node: str) -> None:
-        await self.clear_traps(node)
+        await self.clear_crash_points(node)
         await super().kill(node)
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
-        await self.clear_traps(node)
+        await self.clear_crash_points(node)
         await super().stop(node, timeout)
 
     def _handle_exit(self, record: Exit) -> None:
@@ -90,14 +90,16 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             await super().set_disk(node, condition)
         await self._hosts[node].request({"op": "disk", "condition": condition})
 
-    async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         if "rotten disk" not in self.capabilities:
-            return await super().rot(node, record, files)
+            return await super().inject_bit_rot(node, record, files)
         return await self._corrupt_files(node, "rot", files)
 
-    async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_misdirected_write(
+        self, node: str, record: str, files: Sequence[str] = ("**",)
+    ) -> str | None:
         if "misdirected disk" not in self.capabilities:
-            return await super().misdirect(node, record, files)
+            return await super().inject_misdirected_write(node, record, files)
         return await self._corrupt_files(node, "misdirect", files)
 
     async def _corrupt_files(self, node: str, kind: str, files: Sequence[str]) -> str | None:
@@ -114,10 +116,10 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         await self._unmount_disk(node)
         await super().wipe(node)
 
-    async def exchange(self, node: str, other: str) -> None:
+    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
         for one in (node, other):
             await self._unmount_disk(one)
-        await super().exchange(node, other)
+        await super().swap_disks_of_nodes(node, other)
 
     async def _unmount_disk(self, node: str) -> None:
         if self._has_disks:

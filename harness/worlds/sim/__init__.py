@@ -18,6 +18,7 @@ from collections.abc import Coroutine, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
@@ -31,7 +32,7 @@ _Result = TypeVar("_Result")
 NODES_MAX = 65_000
 
 
-class Sim:
+class Sim(metaclass=KeepsOldNames):
     """The `sim` world. An instance runs one simulation at a time."""
 
     name = "sim"
@@ -53,7 +54,7 @@ class Sim:
         self._departures = departures
         self._tells = tells
 
-    def missing(self) -> str | None:
+    def find_setup_problem(self) -> str | None:
         return None
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:

@@ -26,9 +26,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.worlds import (
     CAPABILITIES,
-    Completed,
+    CommandResult,
     CrashStep,
     DiskCondition,
     Exit,
@@ -84,7 +85,7 @@ class _Node:
         self.lives = 0
 
 
-class SimCluster:
+class SimCluster(metaclass=KeepsOldNames):
     """A `Cluster` of simulated nodes.
 
     It does not support running commands on a node. Nor does it support clients that open their own sockets.
@@ -210,7 +211,7 @@ class SimCluster:
             return
         at.watch = self._get_invariant_checker(program)
         if at.watch is not None:
-            at.watch.started(node, program)
+            at.watch.on_process_start(node, program)
             process.observer = self._make_invariant_callback(node, at.watch)
         assert process.network is not None
         ports = Ports(at.clock, at.disk.make_process_view(process), process.network, process.random)
@@ -277,7 +278,7 @@ class SimCluster:
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         raise SetupError("the sim world cannot run commands, because its processes are simulated")
 
     async def power_off(self, node: str) -> None:
@@ -312,7 +313,7 @@ class SimCluster:
             at.disk.handle_process_death()
         self._clear_crash_points(at)
         if at.watch is not None:
-            at.watch.stopped(record.node)
+            at.watch.on_process_exit(record.node)
         assert at.log is not None
         at.log.close()
         at.ended.set()
@@ -327,12 +328,15 @@ class SimCluster:
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         self._check_links(links)
-        if missing := frozenset[str]().union(*(one.needs() for one in links.values())) - self.capabilities:
+        if (
+            missing := frozenset[str]().union(*(one.list_required_capabilities() for one in links.values()))
+            - self.capabilities
+        ):
             can = ", ".join(CAPABILITIES[name] for name in sorted(missing))
             raise InjectionError(f"the sim world cannot {can}")
         self._network.shape(links)
 
-    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
         raise make_unsupported_error(self, *RESOURCE_CAPABILITIES)
 
     async def reset(self, links: Iterable[Link]) -> int:
@@ -351,8 +355,8 @@ class SimCluster:
     async def wipe(self, node: str) -> None:
         self._nodes[node].disk.wipe()
 
-    async def exchange(self, node: str, other: str) -> None:
-        self._nodes[node].disk.exchange(self._nodes[other].disk)
+    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
+        self._nodes[node].disk.swap_contents_with(self._nodes[other].disk)
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
         if condition == "stalled":
@@ -362,17 +366,19 @@ class SimCluster:
     async def has_written(self, node: str) -> bool:
         return True  # a simulated process has no other disk
 
-    async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         disk = self._nodes[node].disk
         for name in self._list_files_with_record_type(node, record):
-            if (where := disk.rot(name)) is not None:
+            if (where := disk.inject_bit_rot(name)) is not None:
                 return f"byte {where} of {name}"
         return None
 
-    async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+    async def inject_misdirected_write(
+        self, node: str, record: str, files: Sequence[str] = ("**",)
+    ) -> str | None:
         disk = self._nodes[node].disk
         for name in self._list_files_with_record_type(node, record):
-            if (moved := disk.misdirect(name)) is not None:
+            if (moved := disk.inject_misdirected_write(name)) is not None:
                 return f"the sector of byte {moved[0]} of {name} is at byte {moved[1]}"
         return None
 
@@ -385,10 +391,11 @@ class SimCluster:
         return [
             name
             for name in at.disk.names()
-            if record == "any" or (at.watch is not None and record in at.watch.records(node, name, b""))
+            if record == "any"
+            or (at.watch is not None and record in at.watch.classify_records(node, name, b""))
         ]
 
-    async def set_trap(
+    async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
         at = self._nodes[node]
@@ -397,7 +404,7 @@ class SimCluster:
         at.traps.append((step, record, sprung))
         at.disk.on_step = partial(self._trigger_matching_crash_points, node)
 
-    async def clear_traps(self, node: str) -> None:
+    async def clear_crash_points(self, node: str) -> None:
         self._clear_crash_points(self._nodes[node])
 
     def _trigger_matching_crash_points(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
@@ -407,7 +414,7 @@ class SimCluster:
         "synced".
         """
         at = self._nodes[node]
-        records = frozenset() if at.watch is None else at.watch.records(node, file, data)
+        records = frozenset() if at.watch is None else at.watch.classify_records(node, file, data)
         reached = [trap for trap in at.traps if trap[1] in ("any", *records)]
         self._trigger_crash_points(at, [trap for trap in reached if trap[0] == step])
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
@@ -448,7 +455,7 @@ class SimCluster:
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
         raise SetupError(f"the sim world cannot {CAPABILITIES['clients']}: connect with `cluster.connect`")
 
-    def steps(self) -> Sequence[Mapping[str, Any]]:
+    def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:
         return [
             step for one in self.watches.values() if isinstance(one, StepRecorder) for step in one.get_trace()
         ]
@@ -472,6 +479,7 @@ class SimCluster:
         kind = type(program)
         if kind not in self.watches:
             watch = self.watches[kind] = make()
+            accept_old_names(watch, Watch)
             if self._tells and isinstance(watch, StepRecorder):
                 watch.start_trace(self._loop.time)
             if isinstance(watch, WriteReporter):

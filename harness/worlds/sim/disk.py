@@ -229,7 +229,7 @@ class Disk:
         """Delete all files, as if the disk was replaced. The node's process must be dead."""
         self._files.clear()
 
-    def exchange(self, other: Disk) -> None:
+    def swap_contents_with(self, other: Disk) -> None:
         """Swap all files with another disk. The processes of both nodes must be dead."""
         self._files, other._files = other._files, self._files
 
@@ -245,7 +245,7 @@ class Disk:
             else:
                 self._files[name] = _File(left, bytearray(left))
 
-    def rot(self, name: str) -> int | None:
+    def inject_bit_rot(self, name: str) -> int | None:
         """Flip one random bit of the file's durable contents, and return the offset of the damaged byte.
 
         Returns None if the file has no durable contents.
@@ -258,7 +258,7 @@ class Disk:
         file.rebuild_content()
         return at
 
-    def misdirect(self, name: str) -> tuple[int, int] | None:
+    def inject_misdirected_write(self, name: str) -> tuple[int, int] | None:
         """Move one durable sector of the file over another, and return the source and target offsets.
 
         Returns None if the file is too short.

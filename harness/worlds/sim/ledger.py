@@ -6,7 +6,8 @@ change is any hashable value that stays the same on its way through the cluster,
 Rules
 -----
 1. A request belongs to the operation that last wrote to its connection (`ConnectionEnd.write`). Other
-   requests belong to no operation: the system's own, and those that a client marks as `auxiliary`.
+   requests belong to no operation: the system's own, and those that a client marks as
+   `exclude_from_current_attempt`.
 2. A request has at most one effect, however many nodes apply it. A request that the state machine refuses,
    such as a compare-and-set, has none.
 3. Equal changes cannot be told apart. So the promise is broken when a change has more effects than it has

@@ -49,6 +49,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, Protocol, runtime_checkable
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.clock import Clock
@@ -84,15 +85,15 @@ class Program(Protocol):
         ...
 
 
-class Watch(Protocol):
+class Watch(Protocol, metaclass=KeepsOldNames):
     """An invariant checker that inspects a cluster's processes after every step, and raises on a
     violation."""
 
-    def started(self, node: str, program: Any) -> None:
+    def on_process_start(self, node: str, program: Any) -> None:
         """Register a new process on the node. Called before any of its code runs."""
         ...
 
-    def stopped(self, node: str) -> None:
+    def on_process_exit(self, node: str) -> None:
         """Forget the node's process. Called after it has exited, for whatever reason."""
         ...
 
@@ -101,11 +102,11 @@ class Watch(Protocol):
         violated."""
         ...
 
-    def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
+    def classify_records(self, node: str, file: str, data: bytes) -> frozenset[str]:
         """Return the types of the records in `data`, which the node is writing to `file`.
 
         The simulator uses them to trigger the crash points that were set for one type of record (see
-        `Cluster.set_trap`).
+        `Cluster.set_crash_point`).
         """
         ...
 

@@ -20,9 +20,10 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain import ROOT
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import (
     DEFAULT_PACKAGES,
-    Completed,
+    CommandResult,
     InjectionError,
     Link,
     SetupError,
@@ -70,7 +71,7 @@ _CLOCK_SECONDS_MAX = 2.0
 """The largest offset of a host's clock that causes no warning."""
 
 
-class Ssh:
+class Ssh(metaclass=KeepsOldNames):
     """The `ssh` world, selected with `--world=ssh --hosts=...`.
 
     Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstallingWorld`,
@@ -89,17 +90,17 @@ class Ssh:
         self.needed: frozenset[str] = frozenset()
         self.packages: tuple[str, ...] = DEFAULT_PACKAGES
 
-    def missing(self) -> str | None:
+    def find_setup_problem(self) -> str | None:
         try:
             hosts.import_paramiko()
         except SetupError as error:
             return str(error)
         return None
 
-    def places(self) -> Sequence[str]:
+    def list_configured_hosts(self) -> Sequence[str]:
         return [host.name for host in self._list_hosts()]
 
-    def besides(self) -> frozenset[str]:
+    def detect_extra_capabilities(self) -> frozenset[str]:
         return _find_extra_capabilities(self._get_limitations(), self._sets_host_clocks)
 
     def _get_limitations(self) -> Sequence[HostLimitations]:
@@ -113,7 +114,7 @@ class Ssh:
             )
         return reported is not None
 
-    def forbidden(self) -> Mapping[str, str]:
+    def explain_missing_capabilities(self) -> Mapping[str, str]:
         there = self._list_hosts()
         return {
             capability: f"{host.name}: {why}"
@@ -129,7 +130,7 @@ class Ssh:
             for capability in capabilities
         }
 
-    def shaped_by(self) -> str:
+    def get_traffic_shaper_name(self) -> str:
         lacking = self._get_limitations()
         ways = {f"netfilter's queues, since {one.links[0]}" if one.links else "netem" for one in lacking}
         return " and ".join(sorted(ways))
@@ -533,7 +534,7 @@ class SshCluster(DiskFaultCluster):
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> Completed:
+    ) -> CommandResult:
         await self._upload_agent_if_needed(node, argv)
         return await self._hosts[node].run(argv, self._get_host_environment(node), timeout, user)
 
@@ -630,7 +631,7 @@ class SshCluster(DiskFaultCluster):
     async def set_clock(self, node: str, skew: Skew) -> None:
         if not self._sets_host_clocks:
             await super().set_clock(node, skew)
-        elif lacking := skew.needs - self.capabilities:
+        elif lacking := skew.required_capabilities - self.capabilities:
             raise make_unsupported_error(self, *sorted(lacking))
         else:
             await self._hosts[node].request({"op": "date", "offset": skew.offset})

@@ -121,9 +121,9 @@ class Pool:
         return self._processes[name].core
 
     def join(self, name: str, seed: str) -> None:
-        self.input(name, lambda core, now_ns: core.join([self._processes[seed].address], now_ns))
+        self.deliver_input(name, lambda core, now_ns: core.join([self._processes[seed].address], now_ns))
 
-    def input(self, name: str, call: Callable[[Gossip, int], object]) -> None:
+    def deliver_input(self, name: str, call: Callable[[Gossip, int], object]) -> None:
         """Give the agent `name` an input: run `call(core, now_ns)` with its gossip core, and carry out the
         resulting effects."""
         process = self._processes[name]
@@ -145,7 +145,7 @@ class Pool:
         process.scheduled_ns = -1
         self._run_effects(name, process)
 
-    def live(self) -> list[str]:
+    def list_live_agents(self) -> list[str]:
         """Return the names of the agents that have not been killed."""
         return [name for name, process in self._processes.items() if process.alive]
 
@@ -205,16 +205,18 @@ class Pool:
         member = self.core(observer).get_member(name)
         return "unknown" if member is None else member.status
 
-    def seen_by_all(self, name: str, status: str) -> bool:
+    def is_status_seen_by_all(self, name: str, status: str) -> bool:
         """Return whether every other live agent sees the member `name` with this status."""
-        return all(self.status(observer, name) == status for observer in self.live() if observer != name)
+        return all(
+            self.status(observer, name) == status for observer in self.list_live_agents() if observer != name
+        )
 
-    def all_agree(self) -> bool:
+    def do_all_agents_agree(self) -> bool:
         """Return whether every live agent sees every live agent as alive and not suspect."""
-        live = self.live()
+        live = self.list_live_agents()
         return all(_is_healthy(self.core(observer).get_member(name)) for observer in live for name in live)
 
-    def changes(self, change: str, name: str | None = None) -> list[LoggedEffect]:
+    def list_member_changes(self, change: str, name: str | None = None) -> list[LoggedEffect]:
         """Return the logged `MemberChanged` effects of the kind `change`, such as "failed". If `name` is
         given, return only those about that member."""
         return [
@@ -233,7 +235,7 @@ class Pool:
                 f"{member.name}={'suspect' if member.suspect else member.status}@{member.incarnation}"
                 for member in self.core(observer).members()
             )
-            for observer in self.live()
+            for observer in self.list_live_agents()
         )
 
     # --- event loop and network
@@ -334,6 +336,13 @@ class Pool:
         else:
             process.core.on_stream_reply(token, message, self.now_ns)
         self._run_effects(name, process)
+
+    # The names of earlier releases.
+    input = deliver_input
+    live = list_live_agents
+    changes = list_member_changes
+    seen_by_all = is_status_seen_by_all
+    all_agree = do_all_agents_agree
 
 
 def _is_healthy(member: Member | None) -> bool:

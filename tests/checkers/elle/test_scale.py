@@ -41,7 +41,7 @@ def test_many_readers_and_many_appends_that_nobody_saw_make_few_edges(appends: i
         )
     )
     assert len(history.dependencies.edge) <= 6 * (appends + readers)
-    assert cycles.is_acyclic(history.graph(2))
+    assert cycles.is_acyclic(history.build_dependency_graph(2))
 
 
 @pytest.mark.parametrize("appends", [2, 5, 40])

@@ -157,7 +157,7 @@ def test_what_cannot_be_exported_is_said(tmp_path: Path, capsys: pytest.CaptureF
 def test_faults_last_until_the_system_goes_on_without_those_hit(seed: int) -> None:
     """A run of etcd showed no stale read: its partitions ended before its clients wrote again."""
     plan = SweepPlan(workloads=("register",), nemesis="partition", system="etcd", time_limit=30.0)
-    record = msgspec.structs.replace(plan.record("register", seed), world="netns")
+    record = msgspec.structs.replace(plan.build_test_record("register", seed), world="netns")
     test = assembly.build_test(record)
     schedule = filter_invocations(simulate_successes(gen.nemesis(test.nemesis.generator)))
     # A succession begins twice, and is one fault.

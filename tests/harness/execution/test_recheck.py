@@ -148,7 +148,7 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
             plan = SweepPlan(
                 workloads=(workload,), system=system, nemesis="kill,pause", moment="election", **fields
             )
-            record = plan.record(workload, 1)
+            record = plan.build_test_record(workload, 1)
             if record.datacenters > registry.create_system(system).datacenters_max:
                 continue
             live = assembly.build_test(record)

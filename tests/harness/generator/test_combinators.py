@@ -335,14 +335,14 @@ def test_trace_writes_what_is_asked_and_told() -> None:
 
 def test_neighbouring_places_of_a_keyed_stream_have_nothing_in_common() -> None:
     streams, count = Streams(1), 20_000
-    draws = [streams.at("a", position).random() for position in range(count)]
+    draws = [streams.seek_stream("a", position).random() for position in range(count)]
     eighths = Counter(int(draw * 8) for draw in draws)
     assert sorted(eighths) == list(range(8))
     assert all(abs(times - count / 8) < 5 * math.sqrt(count / 8) for times in eighths.values())
     rises = sum(one < other for one, other in itertools.pairwise(draws))
     assert abs(rises - count / 2) < 5 * math.sqrt(count / 12)
     for bits in (1, 7, 64, 65, 200):
-        numbers = [streams.at("b", position).getrandbits(bits) for position in range(1000)]
+        numbers = [streams.seek_stream("b", position).getrandbits(bits) for position in range(1000)]
         assert 2 ** (bits - 1) <= max(numbers) < 2**bits
         assert min(numbers) < 2 ** (bits - 1)
 
@@ -420,12 +420,14 @@ def test_any_free_process_is_a_current_one(concurrency: int, crashed: list[int],
     random = Random(seed)
     context = Context.initial(concurrency, seed)
     for thread in crashed:
-        context = context.crashed(thread % concurrency)
+        context = context.with_new_process(thread % concurrency)
     for thread in range(concurrency):
         if random.random() < 0.7:
-            context = context.busy(thread)
-    process = context.some_free_process()
+            context = context.with_thread_busy(thread)
+    process = context.choose_free_process()
     assert process is not None and context.is_free(process)
-    names = list(context.names(context.free))
-    assert context.thread(process) in names
-    assert [context.bit(name) for name in names] == sorted(context.bit(name) for name in names)
+    names = list(context.iter_threads_in_mask(context.free))
+    assert context.get_thread_of_process(process) in names
+    assert [context.get_thread_bit(name) for name in names] == sorted(
+        context.get_thread_bit(name) for name in names
+    )

@@ -15,7 +15,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import describe_left_out, summarize
-from splitbrain.harness.night.work import EntryRunner, Job
+from splitbrain.harness.night.work import EntryJob, EntryRunner
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from tests.support.night_command import last
@@ -30,7 +30,7 @@ class Scripted(EntryRunner):
     """A worker whose runs take the next (outcome, symptom) of a script, and no time."""
 
     def __init__(self, job, script):
-        super().__init__(msgspec.json.decode(msgspec.json.encode(job), type=Job), lambda entry: None)
+        super().__init__(msgspec.json.decode(msgspec.json.encode(job), type=EntryJob), lambda entry: None)
         self._script, self._news = script, [self.entry]
         reading, writing = os.pipe()
         os.close(writing)

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from splitbrain.harness.night import admission, plan
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.workers import capacity, load
 
@@ -78,7 +78,7 @@ def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeyp
 @only_linux
 def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
     entry = plan.build_entry(parse_options(["--world=memory", "--system=memory"]), "set", 1)
-    job = Job(entry=entry, store=str(tmp_path), seconds=60)
+    job = EntryJob(entry=entry, store=str(tmp_path), seconds=60)
     with closing(admission.AdaptiveLocalPool(["set"])) as machine:
         for has_server in (True, False):
             worker = machine.start_worker(job, tmp_path / "output")

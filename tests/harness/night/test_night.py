@@ -97,7 +97,7 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
     text = '[[runs]]\nworld = "sim"\nworkload = "register"\nnodes = 3\ntime-limit = 3\nrate = 20\n'
     (entry,) = read_plan(tmp_path / plan(tmp_path, text), [], seed=0).entries
     entry.state, root, saved = "running", tmp_path / "store", []
-    job = work.Job(entry=entry, store=str(root), seconds=600)
+    job = work.EntryJob(entry=entry, store=str(root), seconds=600)
     work.EntryRunner(job, lambda entry: saved.append(entry.outcome)).run()
     assert (entry.state, entry.outcomes, entry.failures) == ("done", [outcome, "valid"], [outcome])
     assert set(saved) == {None, outcome}  # a night that is killed at any point has recorded no pass
@@ -117,7 +117,9 @@ def test_a_failed_run_that_ctrl_c_ended_is_not_rerun(tmp_path, monkeypatch):
     monkeypatch.setattr(work, "execute", fail_and_absorb_ctrl_c)
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
     entry.state = "running"
-    work.EntryRunner(work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda _: None).run()
+    work.EntryRunner(
+        work.EntryJob(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda _: None
+    ).run()
     assert (entry.state, entry.outcomes) == ("done", ["invalid"])
 
 
@@ -125,7 +127,7 @@ def test_one_quiet_run_mends_nothing(tmp_path: Path) -> None:
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
     entry.state, entry.because = "running", record.NOT_VALID_BEFORE
     work.EntryRunner(
-        work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
+        work.EntryJob(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
     ).run()
     assert (entry.state, entry.outcomes) == ("done", ["valid", "valid"])
 
@@ -140,7 +142,7 @@ def test_a_failure_in_the_simulator_is_made_small_beside_its_report(
     (entry,) = read_plan(path, [], seed=0).entries
     entry.state = "running"
     work.EntryRunner(
-        work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
+        work.EntryJob(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
     ).run()
     assert (entry.state, entry.tried, entry.outcome, len(entry.runs)) == ("done", 1, "invalid", 1)
     assert entry.runs[0].folder is not None

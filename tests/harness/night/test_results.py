@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness.night.dask import DaskJobResult, RemoteWorker
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 
 
@@ -29,7 +29,7 @@ def receive(root, members, folder="run"):
     future = Future()
     future.set_result(msgspec.msgpack.encode(DaskJobResult(entry, packed.getvalue())))
     worker = RemoteWorker(
-        SimpleNamespace(submit=lambda *_, **__: future), Job(entry=entry, store=str(root), seconds=1)
+        SimpleNamespace(submit=lambda *_, **__: future), EntryJob(entry=entry, store=str(root), seconds=1)
     )
     worker.receive_update()
     return worker.wait_for_exit()

@@ -13,7 +13,7 @@ from splitbrain.harness import store
 from splitbrain.harness.night import scheduler
 from splitbrain.harness.night.process import Worker
 from splitbrain.harness.night.scheduler import Scheduler
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 
@@ -21,7 +21,7 @@ from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord,
 class Done:
     """Is done with its entry at once, with the outcome that the nemesis is called by."""
 
-    def __init__(self, job: Job, over: Callable[[], None]) -> None:
+    def __init__(self, job: EntryJob, over: Callable[[], None]) -> None:
         reading, self._writing = os.pipe()
         self.stdout: IO[bytes] = os.fdopen(reading, "rb", buffering=0)
         self._told: list[EntryRecord] = [job.entry]
@@ -58,7 +58,7 @@ class Machines:
     def count_slots(self) -> int:
         return self._room
 
-    def start_worker(self, job: Job, output: Path) -> Worker:
+    def start_worker(self, job: EntryJob, output: Path) -> Worker:
         self.begun.append(f"{job.entry.workload} {job.entry.nemesis} {job.entry.world}")
         self.at_work += 1
         self.at_most = max(self.at_most, self.at_work)

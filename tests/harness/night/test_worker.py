@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness import report
 from splitbrain.harness.night import plan, process, trial
-from splitbrain.harness.night.work import EntryRunner, Job, TrialContext
+from splitbrain.harness.night.work import EntryJob, EntryRunner, TrialContext
 from splitbrain.harness.options import parse_options
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs signals and priorities")
@@ -27,7 +27,9 @@ def test_ctrl_c_after_the_verdict_does_not_lose_a_failure(tmp_path, monkeypatch,
     entry = plan.build_entry(parse_options([*words, "--rate=400", "--nemesis=none"]), "set", 1)
     entry.state = "running"
     context = TrialContext(known_causes=[], events={})
-    EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=context), lambda entry: None).run()
+    EntryRunner(
+        EntryJob(entry=entry, store=str(tmp_path), seconds=60, trial=context), lambda entry: None
+    ).run()
     assert (entry.state, entry.outcomes) == ("done", ["invalid"])
     assert (tmp_path / entry.trial_runs[0].folder / "report.html").exists()
 
@@ -36,7 +38,9 @@ def test_a_worker_of_a_background_job_can_be_interrupted(tmp_path):
     """A script's `splitbrain hunt &` ignores SIGINT, and its children inherit that."""
     entry = plan.build_entry(parse_options(["--world=memory", "--system=memory", "--time-limit=1"]), "set", 1)
     entry.state = "running"
-    job = Job(entry=entry, store=str(tmp_path), seconds=60, trial=TrialContext(known_causes=[], events={}))
+    job = EntryJob(
+        entry=entry, store=str(tmp_path), seconds=60, trial=TrialContext(known_causes=[], events={})
+    )
     handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         worker = process.LocalWorkerProcess(job, tmp_path / "output")
@@ -61,7 +65,7 @@ def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
 
     monkeypatch.setattr(os, "getpriority", lambda which, pid: 19)
     monkeypatch.setattr(os, "setpriority", set_priority)
-    job = Job(
+    job = EntryJob(
         entry=plan.build_entry(parse_options(["--world=sim"]), "set", 1), store=str(tmp_path), seconds=60
     )
     worker = process.LocalWorkerProcess(job, tmp_path / "output")

@@ -24,7 +24,7 @@ from splitbrain.harness.index import nights as index_nights
 from splitbrain.harness.night import order
 from splitbrain.harness.night.dask import DaskJobResult, RemoteWorker
 from splitbrain.harness.night.scheduler import Scheduler
-from splitbrain.harness.night.work import Job
+from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
@@ -46,7 +46,7 @@ def planned(*entries: EntryRecord) -> NightRecord:
 class Slow:
     """Goes on until it is interrupted, and then tells that its run was invalid."""
 
-    def __init__(self, job: Job, seen: Callable[[], None]) -> None:
+    def __init__(self, job: EntryJob, seen: Callable[[], None]) -> None:
         reading, self._writing = os.pipe()
         self.stdout: IO[bytes] = os.fdopen(reading, "rb", buffering=0)
         self._entry, self._told, self._seen = job.entry, False, seen
@@ -141,7 +141,7 @@ def remote(root: Path, *folders: str) -> RemoteWorker:
         msgspec.msgpack.encode(DaskJobResult(entry(state="done", runs=runs), packed.getvalue()))
     )
     client: Any = SimpleNamespace(submit=lambda *_, **__: future)
-    return RemoteWorker(client, Job(entry=entry(), store=str(root), seconds=1))
+    return RemoteWorker(client, EntryJob(entry=entry(), store=str(root), seconds=1))
 
 
 def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -187,7 +187,7 @@ def test_a_damaged_night_does_not_keep_the_next_from_beginning(tmp_path: Path) -
 def test_a_night_that_ended_on_a_full_disk_was_not_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def start_worker(job: Job, output: Path) -> Any:
+    def start_worker(job: EntryJob, output: Path) -> Any:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=start_worker)

@@ -107,7 +107,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
 
     monkeypatch.setattr(seeds, "simulate_seed", fail)
     monkeypatch.setattr(work, "execute", capture)
-    job = work.Job(entry=entry, store=str(tmp_path), seconds=600)
+    job = work.EntryJob(entry=entry, store=str(tmp_path), seconds=600)
     again = captured(work.EntryRunner(job, lambda entry: None).run)
 
     assert swept == [msgspec.structs.replace(again, started="", command=[])]

@@ -42,7 +42,7 @@ def ran(folder: Path, workload: str = "set") -> tuple[Path, TestRecord]:
     """A run that loses writes."""
     plan = SweepPlan(workloads=(workload,), nemesis="none", system="somebodys_own:Store", rate=200.0,
                 time_limit=0.5, extra={"fault": "lose-writes"})  # fmt: skip
-    record = msgspec.structs.replace(plan.record(workload, seed=1), world="memory")
+    record = msgspec.structs.replace(plan.build_test_record(workload, seed=1), world="memory")
     world = registry.create_world("memory")
     directory, _ = execute(record, build_test(record), world, folder / "store", io.StringIO())
     return directory, store.read_test(directory)

@@ -53,7 +53,7 @@ def test_while_an_answer_stays_away_its_thread_goes_on_as_another_process(bench:
 
 def test_an_operation_that_itself_asks_the_system_to_wait_is_waited_for(bench: Bench) -> None:
     bench.workload.perform = first_is_late
-    bench.workload.waits = lambda operation: 10 * LATE  # type: ignore[method-assign]
+    bench.workload.get_blocking_seconds = lambda operation: 10 * LATE  # type: ignore[method-assign]
     bench.workload.source = lambda: [Operation("read", "late"), gen.repeat(READ, 3)]
     _, history = bench.drive()
     assert {invocation.process for invocation, _ in history.pairs()} == {0}

@@ -9,7 +9,7 @@ from splitbrain.harness.assembly import build_test
 from splitbrain.harness.execution import _check_trial_history
 from splitbrain.harness.history import History
 from splitbrain.harness.night import plan
-from splitbrain.harness.night.work import EntryRunner, Job, TrialContext
+from splitbrain.harness.night.work import EntryJob, EntryRunner, TrialContext
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
@@ -41,7 +41,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, saturated_samples, settl
         def recovery_bound(self, options):
             return 0.1
 
-        async def settled(self, cluster, options):
+        async def has_finished_recovering(self, cluster, options):
             return settles_late and len(samples) > 2  # the third sample ends the first wait
 
     module = ModuleType("late_store")
@@ -53,7 +53,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, saturated_samples, settl
         parse_options([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1
     )
     trial = TrialContext(known_causes=[LATE], events={})
-    EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
+    EntryRunner(EntryJob(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
     [run] = entry.runs
     assert run.outcome == outcome
     assert symptom in run.trial.symptoms

@@ -18,16 +18,16 @@ def parsed(*words: str) -> run_options.Options:
 def test_each_datacenter_has_as_many_nodes_and_servers() -> None:
     options = Options(NODES, servers=1, datacenters=3)
     assert [options.datacenter(node) for node in NODES] == ["dc1", "dc1", "dc2", "dc2", "dc3", "dc3"]
-    assert [one.nodes for one in options.apart()] == [("n1", "n2"), ("n3", "n4"), ("n5", "n6")]
-    assert options.home("n4") == Options(("n3", "n4"), servers=1)
+    assert [one.nodes for one in options.split_by_datacenter()] == [("n1", "n2"), ("n3", "n4"), ("n5", "n6")]
+    assert options.restrict_to_datacenter_of("n4") == Options(("n3", "n4"), servers=1)
 
 
 def test_only_what_goes_from_one_to_another_takes_longer() -> None:
-    distances = Options(NODES, servers=3, datacenters=2, wan_latency=20.0).distances()
+    distances = Options(NODES, servers=3, datacenters=2, wan_latency=20.0).compute_wan_latencies()
     assert len(distances) == 18
     assert {shape.latency_ms for shape in distances.values()} == {20.0}
     assert ("n1", "n3") not in distances and ("n1", "n4") in distances
-    assert Options(NODES, servers=3, datacenters=2).distances() == {}
+    assert Options(NODES, servers=3, datacenters=2).compute_wan_latencies() == {}
 
 
 def test_nodes_and_servers_are_counted_in_each() -> None:

@@ -38,7 +38,7 @@ class Suspicious:
     gave_up: str | None = None
     seen: list[Op] = field(default_factory=list)
 
-    def event(self, op: Op) -> Violation | None:
+    def check_event(self, op: Op) -> Violation | None:
         self.seen.append(op)
         if op.index < self.at or op.type == "invoke" or op.process == NEMESIS:
             return None
@@ -138,7 +138,7 @@ def test_a_violation_in_the_final_reads_is_inspected_too(bench: Bench) -> None:
 
 def test_a_follower_that_fails_is_a_problem_of_the_run(bench: Bench) -> None:
     class Broken(Suspicious):
-        def event(self, op: Op) -> Violation | None:
+        def check_event(self, op: Op) -> Violation | None:
             raise ZeroDivisionError
 
     bench.followers = (Broken(at=0),)

@@ -102,7 +102,7 @@ def test_after_an_info_the_thread_is_another_process_with_a_new_client_of_the_sa
         assert heirs <= {event.node}
     for invocation in clients(history):
         assert isinstance(invocation.process, int)
-        assert invocation.node == bench.test.node(invocation.process % 10)
+        assert invocation.node == bench.test.get_node_of_thread(invocation.process % 10)
     closed = [client for client in bench.workload.opened if client.closed]
     processes = {event.process for event in clients(history)}
     assert len(closed) == len(bench.workload.opened) == len(processes)
@@ -127,7 +127,7 @@ def test_no_answer_in_time_is_info(bench: Bench) -> None:
 )
 def test_a_client_that_cannot_be_opened_is_fail_for_nothing_was_sent(bench: Bench, error: Exception) -> None:
     class Closed(MemorySystem):
-        async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
+        async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
             raise error
 
     bench.change(system=Closed())
@@ -141,7 +141,7 @@ def test_a_client_that_cannot_be_opened_is_fail_for_nothing_was_sent(bench: Benc
 
 def test_opening_a_client_has_a_time_limit_too(bench: Bench) -> None:
     class Slow(MemorySystem):
-        async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
+        async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
             await asyncio.Event().wait()
             raise AssertionError
 
@@ -623,7 +623,7 @@ def test_a_node_whose_final_reads_never_succeed_is_a_problem(
 ) -> None:
     async def refuse_on_n2(kv: KV, operation: Operation) -> Any:
         assert isinstance(operation.process, int)
-        if "final" in bench.observer.phases and bench.test.node(operation.process) == "n2":
+        if "final" in bench.observer.phases and bench.test.get_node_of_thread(operation.process) == "n2":
             raise Refused("the index is broken")
 
     monkeypatch.setattr("splitbrain.harness.run.final_phase.FINAL_TIMEOUT", 1.0)

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.kernels.cache import HEARD, CompilationTimeTracker
 from splitbrain.harness.run.progress import ProgressDisplay, show_compilation_progress
-from splitbrain.harness.test import Mark
+from splitbrain.harness.test import FaultChartStyle
 
 
 class Terminal(io.StringIO):
@@ -32,13 +32,13 @@ def test_a_narrow_terminal_has_the_figures_that_matter_most(
 ) -> None:
     monkeypatch.setenv("COLUMNS", str(columns))
     monkeypatch.setenv("TERM", "xterm")
-    mark = Mark("partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "red")
+    mark = FaultChartStyle("partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "red")
     progress = ProgressDisplay("register-partition", (mark,), Terminal())
-    progress.phase("main")
-    progress.event(Op(0, 0, "invoke", 0, "read"))
-    progress.event(Op(1, 1, "ok", 0, "read"))
+    progress.on_phase("main")
+    progress.on_event(Op(0, 0, "invoke", 0, "read"))
+    progress.on_event(Op(1, 1, "ok", 0, "read"))
     for index in (2, 3):
-        progress.event(Op(index, index, "info", NEMESIS, "start-partition", value={"target": "leader"}))
+        progress.on_event(Op(index, index, "info", NEMESIS, "start-partition", value={"target": "leader"}))
     line = progress.render_status()
     assert line.cell_len <= columns
     for part in shown:

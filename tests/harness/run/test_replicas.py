@@ -48,9 +48,15 @@ def test_a_copy_that_only_comes_late_is_waited_for(bench: Bench) -> None:
     class Lagging(Quick):
         asked = 0
 
-        async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        async def read_local_replica(
+            self, cluster: Cluster, options: Options, node: str
+        ) -> Mapping[str, Versioned]:
             self.asked += node == "n3"
-            return {} if node == "n3" and self.asked < 3 else await super().copy(cluster, options, node)
+            return (
+                {}
+                if node == "n3" and self.asked < 3
+                else await super().read_local_replica(cluster, options, node)
+            )
 
     bench.change(system=Lagging())
     _, history = bench.drive()
@@ -68,10 +74,12 @@ def test_copies_have_as_long_as_the_system_promises_and_not_as_long_as_a_fault(
         def recovery_bound(self, options: Options) -> float:
             return 30.0
 
-        async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        async def read_local_replica(
+            self, cluster: Cluster, options: Options, node: str
+        ) -> Mapping[str, Versioned]:
             self.equal_at = self.equal_at or time.monotonic() + 0.7
             late = node == "n3" and time.monotonic() < self.equal_at
-            return {} if late else await super().copy(cluster, options, node)
+            return {} if late else await super().read_local_replica(cluster, options, node)
 
     bench.change(system=Slow())
     result, history = bench.drive()
@@ -81,8 +89,10 @@ def test_copies_have_as_long_as_the_system_promises_and_not_as_long_as_a_fault(
 
 def test_a_node_that_keeps_something_else_is_found_though_no_client_saw_it(bench: Bench) -> None:
     class Diverged(Quick):
-        async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-            copy = await super().copy(cluster, options, node)
+        async def read_local_replica(
+            self, cluster: Cluster, options: Options, node: str
+        ) -> Mapping[str, Versioned]:
+            copy = await super().read_local_replica(cluster, options, node)
             return {**copy, "x": Versioned(0, 7)} if node == "n3" else copy
 
     bench.change(system=Diverged())
@@ -95,10 +105,12 @@ def test_a_node_that_keeps_something_else_is_found_though_no_client_saw_it(bench
 
 def test_a_node_that_does_not_tell_is_named_with_the_reason(bench: Bench) -> None:
     class Silent(Quick):
-        async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        async def read_local_replica(
+            self, cluster: Cluster, options: Options, node: str
+        ) -> Mapping[str, Versioned]:
             if node == "n3":
                 raise Refused("not now")
-            return await super().copy(cluster, options, node)
+            return await super().read_local_replica(cluster, options, node)
 
     bench.change(system=Silent())
     _, history = bench.drive()
@@ -110,7 +122,7 @@ def test_two_masters_that_both_answer_have_not_recovered(bench: Bench) -> None:
     class TwoMasters(Quick):
         heals_at: float | None = None
 
-        async def settled(self, cluster: Cluster, options: Options) -> bool:
+        async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
             self.heals_at = self.heals_at or time.monotonic() + 0.3
             return time.monotonic() >= self.heals_at
 
@@ -125,7 +137,7 @@ def test_two_masters_that_both_answer_have_not_recovered(bench: Bench) -> None:
 
 def test_a_system_that_never_settles_is_told(bench: Bench) -> None:
     class NeverOne(Quick):
-        async def settled(self, cluster: Cluster, options: Options) -> bool:
+        async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
             return False
 
     bench.change(system=NeverOne())
@@ -134,7 +146,7 @@ def test_a_system_that_never_settles_is_told(bench: Bench) -> None:
     assert problem.kind == "recovery" and "memory did not settle in the 0." in problem.message
 
 
-@pytest.mark.parametrize("method", ["settled", "copy"])
+@pytest.mark.parametrize("method", ["has_finished_recovering", "read_local_replica"])
 def test_a_bug_of_the_adapter_is_not_hidden(
     bench: Bench, method: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,7 +20,7 @@ def play() -> Play:
     def played(workload: str, nemesis: str, seed: int, **fields: Any) -> SimulatedRun:
         fields = {"time_limit": 15.0, **fields}
         return simulate_seed(
-            SweepPlan(workloads=(workload,), nemesis=nemesis, **fields).record(workload, seed)
+            SweepPlan(workloads=(workload,), nemesis=nemesis, **fields).build_test_record(workload, seed)
         )
 
     return played

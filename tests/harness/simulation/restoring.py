@@ -33,7 +33,7 @@ class OneRegister(Register):
 
 
 class Restoring(Proconsul):
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
         return _Restoring(HttpClient(cluster, node, HTTP_PORT), options.reads)
 
 

@@ -11,7 +11,12 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.simulation.scenario import read, simulate
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
-from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt, auxiliary, get_unfinished_attempt
+from splitbrain.harness.worlds.attempts import (
+    ATTEMPT,
+    Attempt,
+    exclude_from_current_attempt,
+    get_unfinished_attempt,
+)
 from splitbrain.harness.worlds.sim.ledger import INVARIANT, WriteTracker
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.events import FireEvent
@@ -69,7 +74,7 @@ def test_an_equal_request_that_did_not_fail_explains_one_effect(other):
 def test_auxiliary_and_late_requests_belong_to_no_operation():
     attempt = Attempt()
     token = ATTEMPT.set(attempt)
-    with auxiliary():
+    with exclude_from_current_attempt():
         assert get_unfinished_attempt() is None
     assert get_unfinished_attempt() is attempt
     complete(attempt, "fail")

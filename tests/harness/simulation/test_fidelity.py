@@ -9,7 +9,7 @@ from splitbrain.harness.simulation.sweep import SweepPlan
 
 
 def record(workload, seed, **fields):
-    return SweepPlan(workloads=(workload,), rate=10.0, **fields).record(workload, seed)
+    return SweepPlan(workloads=(workload,), rate=10.0, **fields).build_test_record(workload, seed)
 
 
 def assert_repeats(run):

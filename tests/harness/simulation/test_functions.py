@@ -33,7 +33,7 @@ def test_the_table_has_every_workload_and_every_function_in_its_source():
     assert FUNCTIONS.keys() == workloads.registry().keys()
     by_module = defaultdict(set)
     for name, functions in FUNCTIONS.items():
-        assert find_workload(name).probe().f in functions
+        assert find_workload(name).make_probe_operation().f in functions
         by_module[type(find_workload(name)).__module__].update(functions)
     for module, functions in by_module.items():
         source = Path(sys.modules[module].__file__).read_text()

@@ -173,7 +173,7 @@ def interrupt_at(monkeypatch: pytest.MonkeyPatch, phase: str, run: int) -> None:
             signal.raise_signal(signal.SIGINT)
 
     original = PhaseRecorder.phase
-    monkeypatch.setattr(PhaseRecorder, "phase", begin)
+    monkeypatch.setattr(PhaseRecorder, "on_phase", begin)
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -302,7 +302,7 @@ def exit_code(arguments: list[str]) -> Any:
 def test_a_majority_recovers_without_the_rest() -> None:
     """Some seeds demand it: the others are taken out after the heal, and come back."""
     plan = SweepPlan(workloads=("register",), time_limit=3.0, rate=20.0)
-    records = (plan.record("register", seed) for seed in range(100))
+    records = (plan.build_test_record("register", seed) for seed in range(100))
     played = simulate_seed(
         next(record for record in records if assembly.build_test(record).nemesis.core is not None)
     )

@@ -23,7 +23,7 @@ NO_SERVERS = Answer(500, {}, b"No known Consul servers")
 
 
 def client(system, *answers):
-    kv = asyncio.run(system.kv(None, THREE, "n1"))
+    kv = asyncio.run(system.open_key_value_client(None, THREE, "n1"))
     kv._client = AsyncMock(request=AsyncMock(side_effect=answers))
     return kv
 
@@ -134,5 +134,5 @@ def test_gossip_settings_reach_the_agent_and_void_the_bounds(system):
 )
 def test_a_log_store_is_refused_before_consul_had_a_choice(version, message):
     options = replace(THREE, agent=["sh", "-c", f"echo Consul v{version}"])
-    assert Consul().missing(options) is None
-    assert Consul().missing(replace(options, extra={"raft_logstore": "{}"})) == message
+    assert Consul().find_setup_problem(options) is None
+    assert Consul().find_setup_problem(replace(options, extra={"raft_logstore": "{}"})) == message

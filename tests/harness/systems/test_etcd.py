@@ -163,12 +163,12 @@ def test_a_real_member_serves_revisions_leases_and_permissions(tmp_path):
             await system.install(cluster, options, "n1")
             await system.start(cluster, options, "n1")
             await system.await_ready(cluster, options, 60)
-            kv = await system.kv(cluster, options, "n1")
+            kv = await system.open_key_value_client(cluster, options, "n1")
             async with asyncio.timeout(60):
                 await use_revisions(kv)
                 await use_leases(kv)
                 await use_permissions(kv)
-                copy = await system.copy(cluster, options, "n1")  # logs in
+                copy = await system.read_local_replica(cluster, options, "n1")  # logs in
                 assert {"p/a", "(revision)", "(leases)"} <= copy.keys()
             await kv.close()
         finally:

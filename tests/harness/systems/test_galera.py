@@ -51,4 +51,6 @@ def test_only_what_was_undone_has_certainly_not_happened(
 
 def test_a_variable_has_one_of_its_values() -> None:
     wrong = replace(OPTIONS, extra={"innodb_snapshot_isolation": "MAYBE"})
-    assert Galera().missing(wrong) == "--setting=innodb_snapshot_isolation=MAYBE: there are OFF, ON"
+    assert (
+        Galera().find_setup_problem(wrong) == "--setting=innodb_snapshot_isolation=MAYBE: there are OFF, ON"
+    )

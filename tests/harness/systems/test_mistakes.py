@@ -56,11 +56,11 @@ class Store(System):
 
     async def await_ready(self, cluster, options, timeout):
         async def not_ready(node):
-            await (await self.kv(cluster, options, node)).close()
+            await (await self.open_key_value_client(cluster, options, node)).close()
             return ""
         await await_nodes(cluster, min(timeout, 5), not_ready)
 
-    async def kv(self, cluster, options, node):
+    async def open_key_value_client(self, cluster, options, node):
         return Client(*await open_stream(cluster, node, 7000))
 
     def recovery_bound(self, options):
@@ -128,13 +128,15 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             "    async def await_ready",
-            "    def settled(self, cluster, options):\n        return True\n\n    async def await_",
-            r"the system's `settled` is not `async def`",
+            "    def has_finished_recovering(self, cluster, options):\n"
+            "        return True\n\n    async def await_",
+            r"the system's `has_finished_recovering` is not `async def`",
             id="an answer that is no coroutine",
         ),
         pytest.param(
             "    async def install",
-            "    def missing(self, options):\n        return 'apt install store'\n\n    async def install",
+            "    def find_setup_problem(self, options):\n"
+            "        return 'apt install store'\n\n    async def install",
             r"ERROR: apt install store",
             id="a machine that lacks the system",
         ),

@@ -17,7 +17,7 @@ errors = pytest.importorskip("pymongo.errors")
 UNKNOWN = errors.PyMongoError("timed out", ["UnknownTransactionCommitResult"])
 ABORTED = errors.PyMongoError("no such transaction", ["TransientTransactionError"])
 needs_mongod = pytest.mark.skipif(
-    MongoDB().missing(options_of(3)) is not None, reason="mongod is not installed"
+    MongoDB().find_setup_problem(options_of(3)) is not None, reason="mongod is not installed"
 )
 
 
@@ -107,7 +107,7 @@ def test_settings_become_flags_and_fields():
     ],
 )
 def test_a_wrong_setting_is_named(settings, message):
-    assert message in MongoDB().missing(options_of(3, **settings))
+    assert message in MongoDB().find_setup_problem(options_of(3, **settings))
 
 
 @pytest.mark.nightly
@@ -124,7 +124,7 @@ def test_a_transaction_survives_each_operation_and_the_loss_of_a_disk(tmp_path, 
 
     async def use(cluster):
         async def write():
-            kv = await system.kv(cluster, options, "n1")
+            kv = await system.open_key_value_client(cluster, options, "n1")
             try:
                 await kv.begin()
                 for key in "abcdefghijklmnop":
@@ -135,17 +135,19 @@ def test_a_transaction_survives_each_operation_and_the_loss_of_a_disk(tmp_path, 
                 await kv.close()
 
         async def operate(operation):
-            await system.operate(cluster, options, await system.leader(cluster, options), operation)
+            await system.perform_maintenance_operation(
+                cluster, options, await system.leader(cluster, options), operation
+            )
 
         await wait_until(partial(succeeds, write))
-        await wait_until(partial(succeeds, system.hand_over, cluster, options, "n2"))
+        await wait_until(partial(succeeds, system.try_leadership_transfer, cluster, options, "n2"))
         for operation in system.operations:
             await wait_until(partial(succeeds, operate, operation))
-        await wait_until(partial(system.is_whole, cluster, options))
+        await wait_until(partial(system.are_all_servers_members, cluster, options))
         await cluster.kill("n3")
-        await system.forget(cluster, options, "n3")
+        await system.remove_and_wipe_node(cluster, options, "n3")
         await system.start(cluster, options, "n3")
-        await wait_until(partial(system.is_whole, cluster, options))
+        await wait_until(partial(system.are_all_servers_members, cluster, options))
         copy = await agreed_copy(system, cluster, options)
         assert {key[-1]: value for key, value in copy.items()} == dict.fromkeys("abcdefghijklmnop", 1)
         assert len({key[:-1] for key in copy}) == max(1, int(shards))

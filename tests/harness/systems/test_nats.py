@@ -39,7 +39,7 @@ def test_only_what_no_server_has_taken_is_refused() -> None:
 
 def test_a_stream_cannot_have_more_replicas_than_there_are_nodes() -> None:
     for replicas in ("5", "2", "many"):
-        said = Nats().missing(Options(NODES, servers=3, extra={"replicas": replicas}))
+        said = Nats().find_setup_problem(Options(NODES, servers=3, extra={"replicas": replicas}))
         assert said is not None and "replicas" in said
 
 
@@ -80,7 +80,9 @@ def with_settings(**extra):
     return Options(NODES, servers=3, extra={name.replace("__", "."): value for name, value in extra.items()})
 
 
-needs_nats = pytest.mark.skipif(Nats().missing(with_settings()) is not None, reason="NATS is not installed")
+needs_nats = pytest.mark.skipif(
+    Nats().find_setup_problem(with_settings()) is not None, reason="NATS is not installed"
+)
 
 
 def test_a_dotted_setting_joins_the_adapters_block():
@@ -101,7 +103,7 @@ def test_a_dotted_setting_joins_the_adapters_block():
     ],
 )
 def test_a_wrong_setting_is_named(extra, message):
-    assert message in Nats().missing(with_settings(**extra))
+    assert message in Nats().find_setup_problem(with_settings(**extra))
 
 
 @pytest.mark.parametrize(

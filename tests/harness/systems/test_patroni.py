@@ -37,7 +37,7 @@ def test_a_failover_keeps_all_that_was_acknowledged_only_in_synchronous_mode() -
     ],
 )
 def test_a_wrong_setting_is_named(settings, message):
-    assert message in Patroni().missing(options_of(3, **settings))
+    assert message in Patroni().find_setup_problem(options_of(3, **settings))
 
 
 @pytest.mark.parametrize(
@@ -73,12 +73,12 @@ def test_parameters_that_weaken_durability_weaken_the_promise(section):
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(Patroni().missing(OPTIONS) is not None, reason="Patroni is not installed")
+@pytest.mark.skipif(Patroni().find_setup_problem(OPTIONS) is not None, reason="Patroni is not installed")
 def test_a_write_survives_each_operation(tmp_path):
     system, options = Patroni(), options_of(3, synchronous_mode="true", etcd="dedicated")
 
     async def use(cluster):
-        kv = await system.kv(cluster, options, "n3")
+        kv = await system.open_key_value_client(cluster, options, "n3")
         await kv.write("x", 1)
         await kv.close()
         first = await system.leader(cluster, options)
@@ -86,14 +86,14 @@ def test_a_write_survives_each_operation(tmp_path):
 
         async def is_accepted(node, operation):
             try:
-                await system.operate(cluster, options, node, operation)
+                await system.perform_maintenance_operation(cluster, options, node, operation)
             except Refused:  # the previous operation is not over yet
                 return False
             return True
 
         for operation in ("reload", "reinitialize", "restart", "checkpoint", "switchover"):
             await wait_until(partial(is_accepted, standby, operation))
-        await wait_until(partial(system.settled, cluster, options))
+        await wait_until(partial(system.has_finished_recovering, cluster, options))
         assert await system.leader(cluster, options) == standby
         assert await agreed_copy(system, cluster, options) == {"x": 1}
         assert cluster.log(standby).read_text().count("replica has been created using clone") == 2

@@ -18,7 +18,7 @@ psycopg = pytest.importorskip("psycopg")
 
 OPTIONS = Options(("n1",), servers=1)
 needs_postgres = pytest.mark.skipif(
-    Postgres().missing(OPTIONS) is not None, reason="postgres is not installed"
+    Postgres().find_setup_problem(OPTIONS) is not None, reason="postgres is not installed"
 )
 
 
@@ -92,7 +92,7 @@ def test_a_failed_connection_is_refused(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_an_unknown_isolation_level_is_refused() -> None:
     wrong = replace(OPTIONS, extra={"isolation": "chaos"})
-    assert Postgres().missing(wrong) == (
+    assert Postgres().find_setup_problem(wrong) == (
         "--setting=isolation=chaos: there are serializable, repeatable-read, read-committed"
     )
 
@@ -107,7 +107,7 @@ def test_an_unknown_isolation_level_is_refused() -> None:
     ],
 )
 def test_a_wrong_setting_is_named(settings, message):
-    assert message in Postgres().missing(options_of(1, **settings))
+    assert message in Postgres().find_setup_problem(options_of(1, **settings))
 
 
 @needs_postgres
@@ -115,7 +115,7 @@ def test_every_value_of_the_search_space_is_accepted():
     settings = Postgres.search_space.settings
     for turn in range(max(len(one.values) for one in settings)):
         drawn = {one.name: one.values[turn % len(one.values)] for one in settings}
-        assert Postgres().missing(options_of(1, **drawn)) is None
+        assert Postgres().find_setup_problem(options_of(1, **drawn)) is None
 
 
 @needs_postgres
@@ -125,7 +125,7 @@ def test_writes_of_each_kind_survive_maintenance_and_reach_the_standby(tmp_path)
 
     async def use(cluster):
         for write in ("upsert", "update-insert", "savepoint"):
-            kv = await system.kv(cluster, replace(options, extra={"write": write}), "n1")
+            kv = await system.open_key_value_client(cluster, replace(options, extra={"write": write}), "n1")
             await kv.begin()
             for element in (1, 2):
                 await kv.append(write, element)
@@ -135,9 +135,9 @@ def test_writes_of_each_kind_survive_maintenance_and_reach_the_standby(tmp_path)
             await kv.delete("x")
             await kv.close()
         for operation in system.operations:
-            await system.operate(cluster, options, "n1", operation)
+            await system.perform_maintenance_operation(cluster, options, "n1", operation)
         with pytest.raises(Refused, match="during recovery"):
-            await system.operate(cluster, options, "n2", "vacuum")
+            await system.perform_maintenance_operation(cluster, options, "n2", "vacuum")
         lists = dict.fromkeys(("upsert", "update-insert", "savepoint"), [1, 2])  # noqa: RUF024
         assert await agreed_copy(system, cluster, options) == {"sum": 9, **lists}
         log = cluster.log("n1").read_text()

@@ -126,7 +126,7 @@ def test_the_strongest_documented_model_is_promised(
     ],
 )
 def test_a_setting_that_would_be_ignored_is_refused(system: str, words: str, message: str) -> None:
-    assert message in str(registry.create_system(system).missing(options(words)))
+    assert message in str(registry.create_system(system).find_setup_problem(options(words)))
 
 
 def record_of(words: str, workload: str) -> Any:

@@ -30,21 +30,21 @@ SYSTEM = PySyncObj()
     ],
 )
 def test_a_wrong_setting_is_named(settings, message):
-    assert message in SYSTEM.missing(options_of(3, **settings))
+    assert message in SYSTEM.find_setup_problem(options_of(3, **settings))
 
 
 def test_an_interpreter_without_the_library_is_named():
     options = replace(options_of(3), agent=[sys.executable, "-S"])
-    assert "-m pip install pysyncobj" in SYSTEM.missing(options)
+    assert "-m pip install pysyncobj" in SYSTEM.find_setup_problem(options)
 
 
 def test_an_agent_imports_its_own_library_and_not_the_one_on_the_harness_path(tmp_path, monkeypatch):
     (tmp_path / "pysyncobj.py").write_text("raise SystemExit('the harness has this copy')")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    assert SYSTEM.missing(options_of(1)) == "the harness has this copy"
+    assert SYSTEM.find_setup_problem(options_of(1)) == "the harness has this copy"
 
     options = replace(options_of(1), agent=[sys.executable])
-    assert SYSTEM.missing(options) is None
+    assert SYSTEM.find_setup_problem(options) is None
     cluster = AsyncMock(address=str)
     asyncio.run(SYSTEM.start(cluster, options, "n1"))
     _, argv, env = cluster.start.call_args.args
@@ -54,7 +54,7 @@ def test_an_agent_imports_its_own_library_and_not_the_one_on_the_harness_path(tm
 def test_the_search_space_is_accepted():
     for pick in (0, -1):
         drawn = {one.name: one.values[pick] for one in SYSTEM.search_space.settings}
-        assert SYSTEM.missing(options_of(3, **drawn)) is None
+        assert SYSTEM.find_setup_problem(options_of(3, **drawn)) is None
 
 
 @pytest.mark.parametrize(("settings", "after"), [({}, "power cut"), ({"journalFile": "null"}, "crash")])
@@ -73,20 +73,20 @@ def test_a_lone_node_serves_each_request_and_restarts_from_its_dump(tmp_path):
         async def has_logged(text):
             return text in cluster.log("n1").read_text()
 
-        kv = await SYSTEM.kv(cluster, options, "n1")
+        kv = await SYSTEM.open_key_value_client(cluster, options, "n1")
         assert [await kv.cas("x", None, 1), await kv.cas("x", 2, 3), await kv.read("x")] == [True, False, 1]
         assert await kv.perform([["append", "l", 1], ["r", "l", None]]) == [
             ["append", "l", 1],
             ["r", "l", [1]],
         ]
-        await SYSTEM.operate(cluster, options, "n1", "compaction")
+        await SYSTEM.perform_maintenance_operation(cluster, options, "n1", "compaction")
         await wait_until(partial(has_logged, SYSTEM.search_space.moments["compaction"]))
         await kv.add("n", 2)
         assert [await kv.generate("n"), await kv.count("n"), await kv.scan("l")] == [3, 3, {"l": [1]}]
         await kv.close()
         await cluster.kill("n1")
         await SYSTEM.start(cluster, options, "n1")
-        await wait_until(partial(SYSTEM.is_whole, cluster, options))
+        await wait_until(partial(SYSTEM.are_all_servers_members, cluster, options))
         assert await has_logged("loading a dump")
         assert await agreed_copy(SYSTEM, cluster, options) == {"x": 1, "l": [1], "n": 3}
 
@@ -105,15 +105,15 @@ def test_a_node_without_its_disk_joins_again_and_can_lead(tmp_path):
 
         async def leads():
             with suppress(Refused, Indeterminate):
-                return await SYSTEM.hand_over(cluster, options, "n3")
+                return await SYSTEM.try_leadership_transfer(cluster, options, "n3")
 
-        kv = await SYSTEM.kv(cluster, options, "n1")
+        kv = await SYSTEM.open_key_value_client(cluster, options, "n1")
         await wait_until(has_written)
         await kv.close()
         await cluster.kill("n3")
-        await SYSTEM.forget(cluster, options, "n3")
+        await SYSTEM.remove_and_wipe_node(cluster, options, "n3")
         await SYSTEM.start(cluster, options, "n3")
-        await wait_until(partial(SYSTEM.is_whole, cluster, options))
+        await wait_until(partial(SYSTEM.are_all_servers_members, cluster, options))
         assert SYSTEM.search_space.events["a node was replaced"] in cluster.log("n3").read_text()
         assert await agreed_copy(SYSTEM, cluster, options) == {"x": 1}
         await wait_until(leads)

@@ -47,7 +47,7 @@ def test_a_wrong_setting_is_answered_with_the_right_ones() -> None:
         ("queue", "mirrored", "quorum, classic-mirrored"),
         ("partitions", "ignore", "autoheal"),
     ):
-        said = RabbitMQ().missing(Options(NODES, servers=3, extra={name: value}))
+        said = RabbitMQ().find_setup_problem(Options(NODES, servers=3, extra={name: value}))
         assert said is not None and value in said and known in said
 
 

@@ -119,7 +119,7 @@ def test_nobody_knows_what_became_of_a_write_whose_connection_breaks(port: int) 
 )
 def test_a_wrong_setting_is_told_in_a_sentence(setting: tuple[str, str], told: str | None) -> None:
     options = Options(NODES, servers=3, extra=dict([setting]))
-    assert registry.create_system("redis").missing(options) == told
+    assert registry.create_system("redis").find_setup_problem(options) == told
 
 
 @pytest.mark.parametrize(
@@ -168,14 +168,17 @@ def test_only_one_server_that_always_syncs_promises_to_lose_nothing(
 )
 def test_the_server_validates_any_setting(name: str, value: str, rejection: str | None) -> None:
     assert get_unknown_setting_error(Redis(), f"{name}={value}") is None
-    found = Redis().missing(Options(NODES, servers=3, extra={name: value}))
+    found = Redis().find_setup_problem(Options(NODES, servers=3, extra={name: value}))
     assert found is None if rejection is None else rejection in found
 
 
 def test_the_server_accepts_its_search_space() -> None:
     for setting in Redis.search_space.settings:
         if not setting.optional:
-            assert Redis().missing(Options(NODES, servers=3, extra={setting.name: setting.values[0]})) is None
+            assert (
+                Redis().find_setup_problem(Options(NODES, servers=3, extra={setting.name: setting.values[0]}))
+                is None
+            )
 
 
 def test_a_setting_reaches_the_server_as_text() -> None:
@@ -201,6 +204,8 @@ def test_a_copy_has_the_values_of_every_type(port: int) -> None:
         await redis_admin.send_commands(cluster, "n1", writes, timeout=30)
         with pytest.raises(Refused, match="WRONGTYPE"):
             await redis_admin.send_command(cluster, "n1", "GET", "b", timeout=30)
-        return {key: one.value for key, one in (await Redis().copy(cluster, None, "n1")).items()}
+        return {
+            key: one.value for key, one in (await Redis().read_local_replica(cluster, None, "n1")).items()
+        }
 
     assert asyncio.run(read()) == {"a": "é", "b": ["2", "1"], "c": ["x", "y"], "d": ["z", "1"]}

@@ -20,7 +20,9 @@ SUITE = Path(__file__).parents[3] / "harness" / "test_promises.py"
 def test_each_master_needs_a_replica() -> None:
     pytest.importorskip("redis")
     nodes = ("n1", "n2", "n3", "n4", "n5")
-    assert "--nodes=6" in str(registry.create_system("redis-cluster").missing(Options(nodes, servers=5)))
+    assert "--nodes=6" in str(
+        registry.create_system("redis-cluster").find_setup_problem(Options(nodes, servers=5))
+    )
 
 
 @pytest.mark.parametrize(("was_sent", "outcome"), [(False, Refused), (True, Indeterminate)])
@@ -39,7 +41,7 @@ def test_an_error_of_reloading_the_slots_does_not_refuse_a_write_that_was_sent(
 
 def test_a_cluster_has_no_sentinels() -> None:
     options = Options(tuple("abcdef"), servers=6, extra={"sentinel.parallel-syncs": "2"})
-    assert "no sentinels" in str(registry.create_system("redis-cluster").missing(options))
+    assert "no sentinels" in str(registry.create_system("redis-cluster").find_setup_problem(options))
 
 
 @pytest.mark.nightly

@@ -15,7 +15,7 @@ from splitbrain.harness import store
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.serf import Serf
-from splitbrain.harness.worlds import Cluster, Completed
+from splitbrain.harness.worlds import Cluster, CommandResult
 
 OPTIONS = Options(("n1", "n2", "n3"), servers=3)
 
@@ -24,14 +24,14 @@ class Saying:
     """A cluster whose programs all say the same."""
 
     def __init__(self, status: int, said: str) -> None:
-        self.completed = Completed(status, said.encode(), b"")
+        self.completed = CommandResult(status, said.encode(), b"")
 
-    async def run(self, node: str, argv: list[str]) -> Completed:
+    async def run(self, node: str, argv: list[str]) -> CommandResult:
         return self.completed
 
 
 def members(cluster: Saying) -> dict[str, str]:
-    return asyncio.run(Serf().members(cast(Cluster, cluster), OPTIONS, "n1"))
+    return asyncio.run(Serf().read_member_statuses(cast(Cluster, cluster), OPTIONS, "n1"))
 
 
 def test_who_is_leaving_has_left() -> None:
@@ -47,7 +47,7 @@ def test_an_agent_that_does_not_answer_has_no_view() -> None:
 
 @pytest.mark.nightly
 def test_a_killed_agent_is_seen_failed_in_time_and_nobody_else(tmp_path: Path) -> None:
-    missing = Serf().missing(OPTIONS)
+    missing = Serf().find_setup_problem(OPTIONS)
     if missing is not None:
         pytest.skip(missing)
     command = "test --system=serf --workload=gossip --nemesis=kill --nodes=3 --time-limit=50 --seed=1"

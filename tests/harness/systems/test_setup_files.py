@@ -84,7 +84,7 @@ def test_consul_restarts_with_its_id_unless_the_files_are_exposed(tmp_path, sett
                 return True
             assert len(first[0]) == 36 and first[0] not in ids, "a new disk gets a new UUID"
             ids.add(first[0])
-            await system.forget(cluster, options, "n1")
+            await system.remove_and_wipe_node(cluster, options, "n1")
         return False
 
     assert run_on_disk(tmp_path, is_damaged) is (setting == "exposed")
@@ -110,5 +110,5 @@ def test_patroni_keeps_its_access_rules_unless_the_files_are_exposed(tmp_path, s
 
 @pytest.mark.parametrize("system", [Consul(), Patroni()])
 def test_a_wrong_value_is_named(system):
-    message = system.missing(options_of(3, setup_files="synced"))
+    message = system.find_setup_problem(options_of(3, setup_files="synced"))
     assert message == "--setting=setup_files=synced: there are protected, exposed"

@@ -124,7 +124,7 @@ def test_a_sync_excuses_a_stale_read_but_no_lost_write(f: str, value: Any, valid
     for function, result in (("write", 1), ("write", 2), (f, value)):
         ops.append(Op(len(ops), len(ops), "invoke", 0, function, "k", None if function == "read" else result))
         ops.append(Op(len(ops), len(ops), "ok", 0, function, "k", result))
-    test = Scenario(system="zookeeper", workload="register", nodes=3, servers=3, time_limit=1.0).test()
+    test = Scenario(system="zookeeper", workload="register", nodes=3, servers=3, time_limit=1.0).build_test()
     assert build_in_process_checkers(test)[0].check(History(ops)).valid == valid
 
 
@@ -132,7 +132,10 @@ def test_a_wrong_setting_is_told_in_a_sentence() -> None:
     if shutil.which(SCRIPT) is None or shutil.which("java") is None:
         pytest.skip("zookeeper is not installed")
     options = Options(NODES, servers=3, extra={"forceSync": "maybe"})
-    assert registry.create_system("zookeeper").missing(options) == "forceSync is yes or no, not 'maybe'"
+    assert (
+        registry.create_system("zookeeper").find_setup_problem(options)
+        == "forceSync is yes or no, not 'maybe'"
+    )
 
 
 def test_settings_are_looked_up_in_the_jar_of_the_release(tmp_path: Path) -> None:
@@ -145,7 +148,7 @@ def test_settings_are_looked_up_in_the_jar_of_the_release(tmp_path: Path) -> Non
 
     def check(name: str) -> str | None:
         agent = ["java", "-cp", f"{tmp_path}/*"]
-        return ZooKeeper().missing(Options(NODES, servers=3, agent=agent, extra={name: "5"}))
+        return ZooKeeper().find_setup_problem(Options(NODES, servers=3, agent=agent, extra={name: "5"}))
 
     assert [check(name) for name in ("syncLimit", "snapCount", "jute.maxbuffer")] == [None] * 3
     assert "has no setting 'snapcount'" in check("snapcount")

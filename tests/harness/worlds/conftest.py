@@ -41,7 +41,7 @@ async def main():
         if "write trap" in world.needed:
             for node in NODES:
                 await cluster.arm_syscall_fault(node, SyscallFault("write", "kept", 1, "hold", 600.0))
-                _, writer = await stack.enter_async_context(probes.stream(node, DAEMON_PORT))
+                _, writer = await stack.enter_async_context(probes.open_connection(node, DAEMON_PORT))
                 writer.write(b'["append", "held"]\\n')
                 while not await cluster.count_file_calls(node):
                     await asyncio.sleep(0.01)

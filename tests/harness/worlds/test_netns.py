@@ -31,13 +31,13 @@ from tests.support.privileges import require_root
 
 def test_this_machine_can_do_it() -> None:
     # A failure, not a skip: a machine where these tests do not run has tested nothing.
-    assert Netns().missing() is None
-    assert Netns().forbidden().keys() <= DISK_CAPABILITIES
+    assert Netns().find_setup_problem() is None
+    assert Netns().explain_missing_capabilities().keys() <= DISK_CAPABILITIES
 
 
 def test_root_can_inject_disk_faults_too() -> None:
     require_root("opens /dev/fuse")
-    assert Netns().forbidden() == {}
+    assert Netns().explain_missing_capabilities() == {}
 
 
 @pytest.fixture(scope="module")

@@ -49,7 +49,7 @@ def test_a_log_keeps_its_start_and_its_end(tmp_path):
 @pytest.mark.parametrize("name", ["sim", "netns"])
 def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
     world = registry.create_world(name)
-    if missing := world.missing():
+    if missing := world.find_setup_problem():
         pytest.skip(missing)
     (tmp_path / "flood.py").write_text(FLOOD)
     (tmp_path / "nodes").mkdir()

@@ -21,12 +21,12 @@ def test_what_shapes_links_is_said_before_a_run_that_shapes_some(nemesis: str, s
     options = ("--world=netns", f"--nemesis={nemesis}", "--workload=register")
     told = sessions.run("harness/", "--collect-only", *options, cwd=ROOT).stdout
     assert "splitbrain: proconsul in world netns" in told
-    assert (f"splitbrain: links are shaped by {Netns().shaped_by()}\n" in told) == said
+    assert (f"splitbrain: links are shaped by {Netns().get_traffic_shaper_name()}\n" in told) == said
 
 
 def test_a_switch_that_has_ended_is_told_at_the_heal(tmp_path: Path) -> None:
     """Links were not shaped meanwhile, but cut."""
-    if Netns().shaped_by() == "netem":
+    if Netns().get_traffic_shaper_name() == "netem":
         pytest.skip("the kernel does it here")
 
     async def scenario() -> None:

@@ -257,8 +257,8 @@ def test_a_pool_learns_its_distances_by_its_probes_and_forgets_who_is_gone() -> 
         assert told is not None and math.dist(told.vector, real.vector) < 0.001
         assert name == "n1" or first.coordinate.distance_to(told) == pytest.approx(0.010, rel=0.2)
     pool.kill("n5")
-    pool.run_until(lambda: pool.seen_by_all("n5", "failed"), 120 * SECOND)
+    pool.run_until(lambda: pool.is_status_seen_by_all("n5", "failed"), 120 * SECOND)
     assert first.get_member_coordinate("n5") is not None
-    pool.input("n1", lambda core, now_ns: core.force_leave("n5", True, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n5", True, now_ns))
     pool.run(LAN.broadcast_timeout_ns)
-    assert all(pool.core(name).get_member_coordinate("n5") is None for name in pool.live())
+    assert all(pool.core(name).get_member_coordinate("n5") is None for name in pool.list_live_agents())

@@ -181,11 +181,11 @@ def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
         pool.heal()
         pool.loss = 0.0
         for name in names:
-            if name not in pool.live():
+            if name not in pool.list_live_agents():
                 pool.start(name, core=core)
                 pool.join(name, next(other for other in names if other != name))
         pool.run(10 * SECOND)
         for name in names:
             invariants.check_all_member_incarnations(pool.core(name))
     assert invariants.violation is None
-    assert pool.changes("failed")
+    assert pool.list_member_changes("failed")

@@ -26,8 +26,8 @@ def test_without_faults_nobody_is_failed(loss: float) -> None:
     pool = Pool(5, loss=loss)
     pool.start_joined(8)
     pool.run(300 * SECOND)
-    assert not pool.changes("failed")
-    assert loss or not pool.changes("suspected")
+    assert not pool.list_member_changes("failed")
+    assert loss or not pool.list_member_changes("suspected")
     pool.run_until(pool.all_agree, 30 * SECOND)
 
 
@@ -54,7 +54,7 @@ def test_a_death_is_seen_by_all_within_its_bound(config: Config, count: int) -> 
         limit_ns = formulas.detection_bound_ns(config, count)
         pool.run_until(partial(pool.seen_by_all, "n2", "failed"), limit_ns)
         pool.run(90 * SECOND)
-        assert pool.seen_by_all("n2", "failed"), "the dead stay dead"
+        assert pool.is_status_seen_by_all("n2", "failed"), "the dead stay dead"
 
 
 @pytest.mark.parametrize("cut_seconds", [2, 10, 40, 150])
@@ -145,12 +145,12 @@ def test_after_any_schedule_of_faults_the_living_agree_about_the_living_and_the_
         pool.resume(name)
 
     def dead_are_failed() -> bool:
-        return all(pool.seen_by_all(name, "failed") for name in killed)
+        return all(pool.is_status_seen_by_all(name, "failed") for name in killed)
 
     # Reconnects may be spent on the dead, so this is about liveness: the bounds are tested above.
-    pool.run_until(lambda: pool.all_agree() and dead_are_failed(), 1200 * SECOND)
+    pool.run_until(lambda: pool.do_all_agents_agree() and dead_are_failed(), 1200 * SECOND)
     pool.run(60 * SECOND)
-    assert pool.all_agree()
+    assert pool.do_all_agents_agree()
     assert dead_are_failed()
     _assert_incarnations_never_go_back(pool)
 
@@ -205,7 +205,7 @@ def _medians(count: int, seeds: range) -> dict[str, float]:
         pool.join("late", "n2")
         times["one joins"].append(pool.run_until(pool.all_agree, 60 * SECOND) / SECOND)
         pool.run(5 * SECOND)
-        pool.input("late", lambda core, now_ns: core.leave(now_ns))
+        pool.deliver_input("late", lambda core, now_ns: core.leave(now_ns))
         left = pool.run_until(partial(pool.seen_by_all, "late", "left"), 60 * SECOND)
         times["leave"].append(left / SECOND)
         pool.run(5 * SECOND)
@@ -214,7 +214,7 @@ def _medians(count: int, seeds: range) -> dict[str, float]:
         pool.kill("n3")
         failed = pool.run_until(partial(pool.seen_by_all, "n3", "failed"), 60 * SECOND)
         times["failed"].append(failed / SECOND)
-        times["suspect"].append((pool.changes("suspected", "n3")[0].time_ns - start_ns) / SECOND)
+        times["suspect"].append((pool.list_member_changes("suspected", "n3")[0].time_ns - start_ns) / SECOND)
     return {name: statistics.median(values) for name, values in times.items()}
 
 
@@ -254,7 +254,7 @@ def test_a_partition_heals_as_fast_as_with_real_serf(
         pool.run(5 * SECOND - pool.now_ns)
         pool.partition(names[:5], names[5:])
         pool.run(cut_seconds * SECOND)
-        assert len(pool.changes("failed")) == 50
+        assert len(pool.list_member_changes("failed")) == 50
         pool.heal()
         times.append(pool.run_until(pool.all_agree, 60 * SECOND) / SECOND)
     assert statistics.median(times) == pytest.approx(serf_seconds, abs=tolerance)
@@ -304,7 +304,7 @@ def trusts_beyond_a_bad_link(core: type[Gossip]) -> bool:
     pool.start_joined(5, core)
     pool.partition(["n1"], ["n2"])
     pool.run(60 * SECOND)
-    return not pool.changes("suspected")
+    return not pool.list_member_changes("suspected")
 
 
 def buries_nobody_after_a_heal(core: type[Gossip]) -> bool:
@@ -314,9 +314,9 @@ def buries_nobody_after_a_heal(core: type[Gossip]) -> bool:
     pool.partition(names[:3], names[3:])
     pool.run(30 * SECOND)
     pool.heal()
-    before = len(pool.changes("failed"))
+    before = len(pool.list_member_changes("failed"))
     pool.run_until(pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND))
-    return len(pool.changes("failed")) == before
+    return len(pool.list_member_changes("failed")) == before
 
 
 def doubts_the_dead_until_they_are_failed(core: type[Gossip]) -> bool:
@@ -324,8 +324,8 @@ def doubts_the_dead_until_they_are_failed(core: type[Gossip]) -> bool:
     pool = Pool(1)
     pool.start_joined(4, core)
     pool.kill("n2")
-    pool.run_until(lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4))
-    return not pool.changes("cleared", "n2")
+    pool.run_until(lambda: pool.is_status_seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4))
+    return not pool.list_member_changes("cleared", "n2")
 
 
 @pytest.mark.parametrize(

@@ -20,8 +20,8 @@ def _pool(seed: int) -> Pool:
 
 def test_agents_that_were_acquainted_agree_and_own_what_they_change() -> None:
     pool = _pool(1)
-    assert pool.all_agree()
-    pool.input("n1", lambda core, now_ns: core.set_tags({"role": "other"}, now_ns))
+    assert pool.do_all_agents_agree()
+    pool.deliver_input("n1", lambda core, now_ns: core.set_tags({"role": "other"}, now_ns))
     first, second = pool.core("n1").get_member("n1"), pool.core("n2").get_member("n1")
     assert first is not None and second is not None
     assert (first.tags, second.tags) == ({"role": "other"}, {"role": "test"}), "the news is still to come"
@@ -41,21 +41,21 @@ def test_a_kill_is_detected_within_its_bounds() -> None:
     pool.kill("n7")
     pool.run_until(partial(pool.seen_by_all, "n7", "failed"), formulas.detection_bound_ns(LAN, AGENTS))
     shortest_ns = formulas.suspicion_timeout_min_ns(LAN.suspicion_multiplier, AGENTS, LAN.probe_interval_ns)
-    suspected, failed = pool.changes("suspected", "n7"), pool.changes("failed", "n7")
+    suspected, failed = pool.list_member_changes("suspected", "n7"), pool.list_member_changes("failed", "n7")
     assert suspected[0].time_ns - killed_ns >= LAN.probe_interval_ns / 2
     assert failed[0].time_ns - suspected[0].time_ns >= shortest_ns
-    assert {each.effect.member.name for each in pool.changes("failed")} == {"n7"}  # type: ignore[union-attr]
+    assert {each.effect.member.name for each in pool.list_member_changes("failed")} == {"n7"}  # type: ignore[union-attr]
 
 
 def test_without_loss_nobody_is_suspected() -> None:
     pool = _pool(4)
     pool.run(20 * SECOND)
-    assert not pool.changes("suspected") and not pool.changes("failed")
+    assert not pool.list_member_changes("suspected") and not pool.list_member_changes("failed")
 
 
 def test_a_user_event_reaches_all_within_the_spread_of_a_broadcast() -> None:
     pool = _pool(5)
-    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"7", False, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"7", False, now_ns))
     pool.run(formulas.gossip_spread_ns(LAN, AGENTS))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     assert len(reached) == len(set(reached)) == AGENTS

@@ -29,7 +29,7 @@ from splitbrain.impl.simulation.gossip.pool import Pool
 def told(pool: Pool, name: str, intent: serf_messages.Message) -> None:
     """Let an agent hear a Serf message."""
     packet = wire.encode(wire.User(serf_messages.encode(intent)))
-    pool.input(name, lambda core, now_ns: core.on_datagram(packet, ("10.0.0.2", 7946), now_ns))
+    pool.deliver_input(name, lambda core, now_ns: core.on_datagram(packet, ("10.0.0.2", 7946), now_ns))
 
 
 def events(pool: Pool, node: str) -> list[tuple[str, bytes]]:
@@ -43,21 +43,21 @@ def events(pool: Pool, node: str) -> list[tuple[str, bytes]]:
 def test_who_leaves_has_left_everywhere_and_was_never_doubted() -> None:
     pool = Pool(1)
     pool.start_joined(5)
-    pool.input("n3", lambda core, now_ns: core.leave(now_ns))
+    pool.deliver_input("n3", lambda core, now_ns: core.leave(now_ns))
     took_ns = pool.run_until(lambda: LeaveFinished() in [each.effect for each in pool.happened], 12 * SECOND)
     pool.kill("n3")
     assert took_ns < 3 * SECOND
-    assert pool.seen_by_all("n3", "left")
+    assert pool.is_status_seen_by_all("n3", "left")
     pool.run(120 * SECOND)
-    assert pool.seen_by_all("n3", "left")
-    assert not pool.changes("failed")
-    assert not pool.changes("suspected")
+    assert pool.is_status_seen_by_all("n3", "left")
+    assert not pool.list_member_changes("failed")
+    assert not pool.list_member_changes("suspected")
 
 
 def test_who_is_alone_has_left_at_once() -> None:
     pool = Pool(1)
     pool.start("n1")
-    pool.input("n1", lambda core, now_ns: core.leave(now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.leave(now_ns))
     assert LeaveFinished() in [each.effect for each in pool.happened]
 
 
@@ -65,7 +65,7 @@ def test_who_cannot_tell_anybody_still_leaves_in_bounded_time() -> None:
     pool = Pool(1)
     names = pool.start_joined(3)
     pool.partition(["n3"], names[:2])
-    pool.input("n3", lambda core, now_ns: core.leave(now_ns))
+    pool.deliver_input("n3", lambda core, now_ns: core.leave(now_ns))
     limit_ns = 2 * LAN.broadcast_timeout_ns + LAN.leave_propagate_delay_ns
     pool.run_until(lambda: LeaveFinished() in [each.effect for each in pool.happened], limit_ns)
 
@@ -74,7 +74,7 @@ def test_who_announces_its_own_death_has_left_even_if_its_intent_was_lost() -> N
     pool = Pool(1)
     pool.start_joined(2)
     death = wire.encode(wire.Dead(1, "n2", "n2"))
-    pool.input("n1", lambda core, now_ns: core.on_datagram(death, ("10.0.0.2", 7946), now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.on_datagram(death, ("10.0.0.2", 7946), now_ns))
     assert pool.status("n1", "n2") == "left"
 
 
@@ -82,27 +82,27 @@ def test_who_dies_has_failed_and_force_leave_makes_it_left_everywhere() -> None:
     pool = Pool(1)
     pool.start_joined(4)
     pool.kill("n4")
-    pool.run_until(lambda: pool.seen_by_all("n4", "failed"), 60 * SECOND)
-    pool.input("n1", lambda core, now_ns: core.force_leave("n4", False, now_ns))
-    pool.run_until(lambda: pool.seen_by_all("n4", "left"), 5 * SECOND)
+    pool.run_until(lambda: pool.is_status_seen_by_all("n4", "failed"), 60 * SECOND)
+    pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n4", False, now_ns))
+    pool.run_until(lambda: pool.is_status_seen_by_all("n4", "left"), 5 * SECOND)
 
 
 def test_force_leave_with_prune_forgets_the_member() -> None:
     pool = Pool(1)
     pool.start_joined(4)
     pool.kill("n4")
-    pool.run_until(lambda: pool.seen_by_all("n4", "failed"), 60 * SECOND)
-    pool.input("n1", lambda core, now_ns: core.force_leave("n4", True, now_ns))
-    pool.run_until(lambda: pool.seen_by_all("n4", "unknown"), 5 * SECOND)
+    pool.run_until(lambda: pool.is_status_seen_by_all("n4", "failed"), 60 * SECOND)
+    pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n4", True, now_ns))
+    pool.run_until(lambda: pool.is_status_seen_by_all("n4", "unknown"), 5 * SECOND)
 
 
 def test_force_leave_of_a_live_member_is_refuted_by_it() -> None:
     pool = Pool(1)
     pool.start_joined(4)
-    pool.input("n1", lambda core, now_ns: core.force_leave("n4", False, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n4", False, now_ns))
     assert pool.status("n1", "n4") == "leaving"
     pool.run(5 * SECOND)
-    assert pool.seen_by_all("n4", "alive")
+    assert pool.is_status_seen_by_all("n4", "alive")
 
 
 def test_force_leave_says_whether_the_member_is_known() -> None:
@@ -150,7 +150,7 @@ def test_intents_of_members_that_never_come_are_forgotten() -> None:
 def test_who_left_comes_back_under_its_name() -> None:
     pool = Pool(1)
     pool.start_joined(4)
-    pool.input("n4", lambda core, now_ns: core.leave(now_ns))
+    pool.deliver_input("n4", lambda core, now_ns: core.leave(now_ns))
     pool.run(5 * SECOND)
     pool.kill("n4")
     pool.start("n4")
@@ -163,7 +163,7 @@ def test_who_died_comes_back_at_its_address_above_its_old_incarnation(down_secon
     """memberlist #311: its own count begins at 1 again."""
     pool = Pool(down_seconds)
     pool.start_joined(4)
-    pool.input("n4", lambda core, now_ns: core.set_tags({"a": "b"}, now_ns))
+    pool.deliver_input("n4", lambda core, now_ns: core.set_tags({"a": "b"}, now_ns))
     pool.run(2 * SECOND)
     pool.kill("n4")
     pool.run(down_seconds * SECOND)
@@ -184,7 +184,7 @@ def test_failed_members_are_tried_again_until_they_answer() -> None:
     names = pool.start_joined(4)
     pool.partition(names[:2], names[2:])
     pool.run(300 * SECOND)
-    assert len(pool.changes("failed")) == 8
+    assert len(pool.list_member_changes("failed")) == 8
     pool.heal()
     pool.run_until(pool.all_agree, 60 * SECOND)
 
@@ -192,7 +192,7 @@ def test_failed_members_are_tried_again_until_they_answer() -> None:
 def test_members_that_left_are_not_tried_again() -> None:
     pool = Pool(1)
     pool.start_joined(2)
-    pool.input("n2", lambda core, now_ns: core.leave(now_ns))
+    pool.deliver_input("n2", lambda core, now_ns: core.leave(now_ns))
     pool.run(5 * SECOND)
     sent = pool.datagrams
     pool.run(300 * SECOND)
@@ -207,7 +207,7 @@ def test_failed_members_are_forgotten_after_the_reconnect_timeout_and_left_ones_
     pool = Pool(1, config)
     pool.start_joined(4)
     pool.kill("n4")
-    pool.input("n3", lambda core, now_ns: core.leave(now_ns))
+    pool.deliver_input("n3", lambda core, now_ns: core.leave(now_ns))
     pool.run(5 * SECOND)
     pool.kill("n3")
     pool.run(100 * SECOND)
@@ -215,7 +215,7 @@ def test_failed_members_are_forgotten_after_the_reconnect_timeout_and_left_ones_
     assert pool.status("n1", "n3") == "left"
     pool.run(60 * SECOND)
     assert pool.status("n1", "n3") == "unknown"
-    assert {each.node for each in pool.changes("reaped", "n3")} == {"n1", "n2"}
+    assert {each.node for each in pool.list_member_changes("reaped", "n3")} == {"n1", "n2"}
 
 
 # --- joining
@@ -228,7 +228,7 @@ def test_a_join_ends_with_one_report_per_address() -> None:
     pool.start("n3")
     pool.kill("n3")
     addresses = [("10.0.0.1", 7946), ("10.0.0.3", 7946), ("10.9.9.9", 7946)]
-    pool.input("n2", lambda core, now_ns: core.join(addresses, now_ns))
+    pool.deliver_input("n2", lambda core, now_ns: core.join(addresses, now_ns))
     pool.run(11 * SECOND)
     finished = [each.effect for each in pool.happened if isinstance(each.effect, JoinFinished)]
     assert sorted((effect.address[0], effect.error) for effect in finished) == [
@@ -253,8 +253,8 @@ def test_who_is_leaving_cannot_join() -> None:
 def test_new_tags_reach_everyone() -> None:
     pool = Pool(1)
     names = pool.start_joined(5)
-    pool.input("n2", lambda core, now_ns: core.set_tags({"role": "server", "port": "8300"}, now_ns))
-    pool.run_until(lambda: len(pool.changes("updated", "n2")) == 5, 5 * SECOND)
+    pool.deliver_input("n2", lambda core, now_ns: core.set_tags({"role": "server", "port": "8300"}, now_ns))
+    pool.run_until(lambda: len(pool.list_member_changes("updated", "n2")) == 5, 5 * SECOND)
     for name in names:
         member = pool.core(name).get_member("n2")
         assert member is not None
@@ -264,11 +264,11 @@ def test_new_tags_reach_everyone() -> None:
 def test_who_has_left_has_no_new_tags() -> None:
     pool = Pool(1)
     pool.start_joined(3)
-    pool.input("n1", lambda core, now_ns: core.leave(now_ns))
-    pool.run_until(lambda: len(pool.changes("left", "n1")) == 3, 10 * SECOND)
-    pool.input("n1", lambda core, now_ns: core.set_tags({"role": "server"}, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.leave(now_ns))
+    pool.run_until(lambda: len(pool.list_member_changes("left", "n1")) == 3, 10 * SECOND)
+    pool.deliver_input("n1", lambda core, now_ns: core.set_tags({"role": "server"}, now_ns))
     pool.run(5 * SECOND)
-    assert pool.changes("updated", "n1") == []
+    assert pool.list_member_changes("updated", "n1") == []
 
 
 def test_tags_that_do_not_fit_and_names_that_cannot_be_are_refused() -> None:
@@ -283,8 +283,8 @@ def test_tags_that_do_not_fit_and_names_that_cannot_be_are_refused() -> None:
 def test_a_user_event_reaches_everyone_once() -> None:
     pool = Pool(1)
     names = pool.start_joined(6)
-    pool.input("n2", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
-    pool.input("n3", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
+    pool.deliver_input("n2", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
+    pool.deliver_input("n3", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
     pool.run(60 * SECOND)
     for name in names:
         assert sorted(events(pool, name)) == [("deploy", b"v1"), ("deploy", b"v2")]
@@ -294,7 +294,7 @@ def test_a_user_event_that_was_missed_comes_with_a_push_pull() -> None:
     pool = Pool(1)
     names = pool.start_joined(4)
     pool.partition(["n4"], names[:3])
-    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.run(3 * SECOND)
     assert events(pool, "n4") == []
     pool.heal()
@@ -306,12 +306,12 @@ def test_user_events_from_before_a_join_are_not_delivered() -> None:
     """Serf's `Join` with ignoreOld, as Consul calls it."""
     pool = Pool(1)
     pool.start_joined(3)
-    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.run(60 * SECOND)
     pool.start("n4")
     pool.join("n4", "n2")
     pool.run(60 * SECOND)
-    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
     pool.run(60 * SECOND)
     assert events(pool, "n4") == [("deploy", b"v2")]
 
@@ -366,13 +366,13 @@ def test_whoever_has_new_tags_is_not_judged_by_the_old() -> None:
     old = StreamReader().feed(pool.core("n3").on_stream_request(asked, ("10.0.0.1", 7946), pool.now_ns))
     assert isinstance(old, wire.PushPull)
     for name in ("n1", "n2"):
-        pool.input(name, lambda core, now_ns: core.set_tags({"cluster": "new"}, now_ns))
+        pool.deliver_input(name, lambda core, now_ns: core.set_tags({"cluster": "new"}, now_ns))
     pool.run(5 * SECOND)
     core.reject_members = lambda news: dict.fromkeys(news, "is of another cluster")
     pool.happened.clear()
-    pool.input("n1", lambda core, now_ns: core.on_stream_request(old, source, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.on_stream_request(old, source, now_ns))
     alive = [wire.Alive(n.incarnation, n.name, n.address, n.port, n.meta, n.versions) for n in old.nodes]
     packet = wire.encode_packet([wire.encode(one) for one in alive], checksum=False)
-    pool.input("n1", lambda core, now_ns: core.on_datagram(packet, source, now_ns))
+    pool.deliver_input("n1", lambda core, now_ns: core.on_datagram(packet, source, now_ns))
     assert not [one for one in pool.happened if isinstance(one.effect, LogWarning)]
     assert [member.tags.get("cluster") for member in core.members()] == ["new", "new", None]

@@ -14,8 +14,8 @@ from splitbrain.harness.worlds import Cluster
 class TakesTimeoutsForRefusals(Proconsul):
     """Bug 27. An operation with an unknown outcome is reported as failed."""
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
-        return _TimeoutAsRefusalKV(await super().kv(cluster, options, node))
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
+        return _TimeoutAsRefusalKV(await super().open_key_value_client(cluster, options, node))
 
 
 class _TimeoutAsRefusalKV:

@@ -397,11 +397,16 @@ def restart_after_many_lives(system: System, seed: int) -> None:
     all members see it as alive again, well before they would forget its old record."""
     pool, _, core = start_pool(system, seed, 5)
     for number in range(100):
-        pool.input("n2", lambda agent, now_ns, number=number: agent.set_tags({"life": str(number)}, now_ns))  # type: ignore[misc]
+        pool.deliver_input(
+            "n2", lambda agent, now_ns, number=number: agent.set_tags({"life": str(number)}, now_ns)
+        )  # type: ignore[misc]
     pool.run(3 * SECOND)
     pool.kill("n2")
     _require_condition_within(
-        pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 5), "Detection"
+        pool,
+        lambda: pool.is_status_seen_by_all("n2", "failed"),
+        formulas.detection_bound_ns(LAN, 5),
+        "Detection",
     )
     pool.start("n2", core=core)
     pool.join("n2", "n1")
@@ -414,9 +419,16 @@ def a_member_fails(system: System, seed: int) -> None:
     pool, _, _ = start_pool(system, seed, 4)
     pool.kill("n2")
     _require_condition_within(
-        pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4), "Detection"
+        pool,
+        lambda: pool.is_status_seen_by_all("n2", "failed"),
+        formulas.detection_bound_ns(LAN, 4),
+        "Detection",
     )
-    _require(not pool.changes("cleared", "n2"), "No Doubt", "the suspicion of a dead member was taken back")
+    _require(
+        not pool.list_member_changes("cleared", "n2"),
+        "No Doubt",
+        "the suspicion of a dead member was taken back",
+    )
 
 
 def one_bad_link(system: System, seed: int) -> None:
@@ -424,7 +436,11 @@ def one_bad_link(system: System, seed: int) -> None:
     pool, names, _ = start_pool(system, seed, 5)
     pool.partition(names[:1], names[1:2])
     pool.run(60 * SECOND)
-    _require(not pool.changes("suspected"), "No False Suspicion", "a member is suspected because of one link")
+    _require(
+        not pool.list_member_changes("suspected"),
+        "No False Suspicion",
+        "a member is suspected because of one link",
+    )
 
 
 def late_acks(system: System, seed: int) -> None:
@@ -463,7 +479,7 @@ def a_deaf_member(system: System, seed: int) -> None:
     pool, names, _ = start_pool(system, seed, 20)
     pool.cut(names[1:], names[:1])
     pool.run(40 * SECOND)
-    accused = [each for each in pool.changes("suspected") if each.node == "n1"]
+    accused = [each for each in pool.list_member_changes("suspected") if each.node == "n1"]
     _require(len(accused) <= 12, "Slow to Accuse", f"a deaf member accused {len(accused)} others in 40 s")
 
 
@@ -473,25 +489,28 @@ def a_healed_partition(system: System, seed: int) -> None:
     pool, names, _ = start_pool(system, seed, 6)
     pool.partition(names[:3], names[3:])
     _require_condition_within(
-        pool, lambda: len(pool.changes("failed")) == 18, formulas.detection_bound_ns(LAN, 6), "Detection"
+        pool,
+        lambda: len(pool.list_member_changes("failed")) == 18,
+        formulas.detection_bound_ns(LAN, 6),
+        "Detection",
     )
     pool.run(10 * SECOND)
     pool.heal()
-    before = len(pool.changes("failed"))
+    before = len(pool.list_member_changes("failed"))
     _require_condition_within(
         pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence"
     )
-    after = len(pool.changes("failed"))
+    after = len(pool.list_member_changes("failed"))
     _require(before == after, "No False Failure", "who is up and connected was declared failed after a heal")
 
 
 def a_graceful_leave(system: System, seed: int) -> None:
     """A member announces that it leaves. All members must see it as left, not failed."""
     pool, _, _ = start_pool(system, seed, 5)
-    pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
+    pool.deliver_input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(3 * SECOND)
     pool.kill("n2")
-    _require_condition_within(pool, lambda: pool.seen_by_all("n2", "left"), 30 * SECOND, "Leaving")
+    _require_condition_within(pool, lambda: pool.is_status_seen_by_all("n2", "left"), 30 * SECOND, "Leaving")
 
 
 def an_event_under_loss(system: System, seed: int) -> None:
@@ -499,7 +518,7 @@ def an_event_under_loss(system: System, seed: int) -> None:
     pool, names, _ = start_pool(system, seed, 30)
     pool.run(2 * SECOND)
     pool.loss = 0.2
-    pool.input("n1", lambda agent, now_ns: agent.send_user_event("deploy", b"", False, now_ns))
+    pool.deliver_input("n1", lambda agent, now_ns: agent.send_user_event("deploy", b"", False, now_ns))
     pool.run(2 * formulas.gossip_spread_ns(LAN, 30))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     _require(len(reached) >= 0.9 * len(names), "Spread", f"an event reached {len(reached)} of {len(names)}")
@@ -510,7 +529,7 @@ def a_storm_of_events(system: System, seed: int) -> None:
     enough to hold them all. The packets must stay well-formed."""
     pool, names, _ = start_pool(system, seed, 3, config=replace(LAN, packet_bytes_max=60_000))
     for number in range(400):
-        pool.input(
+        pool.deliver_input(
             "n1", lambda agent, now_ns, number=number: agent.send_user_event(str(number), b"", False, now_ns)
         )  # type: ignore[misc]
     pool.run(5 * SECOND)
@@ -526,7 +545,7 @@ def a_name_is_claimed(system: System, seed: int) -> None:
     claim = Alive(9, "n2", wire.pack_ip_address("10.9.9.9"), 7946, b"", VERSIONS)
     packet = wire.encode_packet([wire.encode(claim)], checksum=False)
     before = pool.core("n1").get_member("n2")
-    pool.input("n1", lambda agent, now_ns: agent.on_datagram(packet, ("10.9.9.9", 7946), now_ns))
+    pool.deliver_input("n1", lambda agent, now_ns: agent.on_datagram(packet, ("10.9.9.9", 7946), now_ns))
     pool.run(2 * SECOND)
     after = pool.core("n1").get_member("n2")
     same = before and after and before.address == after.address
@@ -537,7 +556,7 @@ def a_name_moves(system: System, seed: int) -> None:
     """Make a member leave and rejoin from another address, and require that all members see it as alive
     again."""
     pool, _, core = start_pool(system, seed, 4)
-    pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
+    pool.deliver_input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(10 * SECOND)
     pool.kill("n2")
     pool.start("n2", core=core, address=("10.9.9.9", 7946))

@@ -105,7 +105,7 @@ def test_it_conforms_on_an_engine_whose_network_is_elsewhere(
 
 
 def test_what_shapes_links_is_known_before_a_run(engine: PrivateEngine) -> None:
-    assert Docker().shaped_by() == Netns().shaped_by(), "it is the same kernel"
+    assert Docker().get_traffic_shaper_name() == Netns().get_traffic_shaper_name(), "it is the same kernel"
 
 
 # --- Whole runs
@@ -238,7 +238,7 @@ def test_cuts_whose_hub_was_killed_are_removed(
 def test_an_engine_that_does_not_answer_or_refuses_this_user_is_told_with_the_remedy(
     engine: PrivateEngine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    ask = "from splitbrain.harness.worlds.docker.cluster import Docker; print(Docker().missing())"
+    ask = "from splitbrain.harness.worlds.docker.cluster import Docker; print(Docker().find_setup_problem())"
     drop = "import os, docker; os.setgroups([]); os.setgid(65534); os.setuid(65534); "
     forbidden = subprocess.run(
         [sys.executable, "-c", f"import splitbrain.harness.worlds.docker.cluster; {drop}{ask}"],
@@ -249,11 +249,11 @@ def test_an_engine_that_does_not_answer_or_refuses_this_user_is_told_with_the_re
     )
     assert "may not use the Docker engine" in forbidden.stdout, forbidden.stderr
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/nobody")
-    assert "(No such file or directory): start it" in str(Docker().missing())
+    assert "(No such file or directory): start it" in str(Docker().find_setup_problem())
     monkeypatch.setenv("DOCKER_HOST", "tcp://127.0.0.1:1")
-    assert "(Connection refused): start it" in str(Docker().missing())
+    assert "(Connection refused): start it" in str(Docker().find_setup_problem())
     monkeypatch.setitem(sys.modules, "docker", None)
-    assert "pip install docker" in str(Docker().missing())
+    assert "pip install docker" in str(Docker().find_setup_problem())
 
 
 def test_an_image_that_nobody_has_and_a_program_that_is_in_none_are_told_with_the_remedy(

@@ -19,7 +19,7 @@ from tests.support.privileges import require_syscall_faults
 def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
     require_syscall_faults()
     world = Docker()
-    assert world.besides() >= SYSCALL_CAPABILITIES
+    assert world.detect_extra_capabilities() >= SYSCALL_CAPABILITIES
     world.needed = SYSCALL_CAPABILITIES
     lent = Lent(world)
     yield lent

@@ -21,10 +21,10 @@ from splitbrain.harness.worlds.sim import Sim
 class Nobody:
     """Implements `harness.run.loop.Observer`."""
 
-    def phase(self, name: str) -> None:
+    def on_phase(self, name: str) -> None:
         pass
 
-    def event(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         pass
 
 

@@ -606,15 +606,15 @@ WATCHED = """
     class Watch:
         def __init__(self):
             self.seen = []
-        def started(self, node, program):
+        def on_process_start(self, node, program):
             self.seen.append(f"started {node} {program.limit}")
-        def stopped(self, node):
+        def on_process_exit(self, node):
             self.seen.append(f"stopped {node}")
         def observe(self, node):
             if Program.steps > 10:
                 raise ValueError("more than ten steps")
             self.seen.append(f"saw {node}")
-        def records(self, node, file, data):
+        def classify_records(self, node, file, data):
             return frozenset({file, data.decode()})
     class Program:
         steps = 0
@@ -694,11 +694,11 @@ def test_a_trap_waits_for_its_own_kind_of_record(
         sprung: list[float] = []
         await cluster.start("n1", [*argv, "1"], {})
         await asyncio.sleep(0.5)
-        await cluster.set_trap("n1", step, "vote", is_sprung)
+        await cluster.set_crash_point("n1", step, "vote", is_sprung)
         await asyncio.sleep(5)
         assert not sprung
         now = asyncio.get_running_loop().time()
-        await cluster.set_trap("n1", step, "entry", is_sprung)
+        await cluster.set_crash_point("n1", step, "entry", is_sprung)
         await asyncio.sleep(5)
         assert len(sprung) == 1
         assert now < sprung[0] < now + 1.1
@@ -720,7 +720,7 @@ def test_a_cluster_needs_nodes_with_different_names_and_the_worlds_own_loop(tmp_
         world = Sim()
         with pytest.raises(SetupError, match="1 to 65000 nodes with different names"):
             world.run(world.open(nodes, tmp_path, 0))
-    assert Sim().missing() is None
+    assert Sim().find_setup_problem() is None
 
 
 def test_a_large_cluster_has_an_address_for_everyone_and_costs_little_before_it_is_used(

@@ -133,14 +133,14 @@ def only_says_that_something_rots(cluster: SimCluster) -> None:
     async def broken(node: str, record: str, files: Sequence[str] = ()) -> str | None:
         return "byte 0 of kept" if cluster._nodes[node].disk.names() else None
 
-    cluster.rot = broken  # type: ignore[method-assign]
+    cluster.inject_bit_rot = broken  # type: ignore[method-assign]
 
 
 def only_says_that_something_is_elsewhere(cluster: SimCluster) -> None:
     async def broken(node: str, record: str, files: Sequence[str] = ()) -> str | None:
         return "the sector of byte 0 of kept is at 512" if cluster._nodes[node].disk.names() else None
 
-    cluster.misdirect = broken  # type: ignore[method-assign]
+    cluster.inject_misdirected_write = broken  # type: ignore[method-assign]
 
 
 @pytest.mark.parametrize(

@@ -650,13 +650,13 @@ def test_a_read_only_disk_changes_nothing_and_says_so(simulate: Simulate) -> Non
 def test_rot_changes_one_bit_of_what_is_safe_for_good(simulate: Simulate) -> None:
     async def scenario(loop: SimulatedLoop) -> None:
         machine = Machine(loop, 1)
-        assert machine.disk.rot("log") is None
+        assert machine.disk.inject_bit_rot("log") is None
         machine.port.append("log", b"unsafe")
-        assert machine.disk.rot("log") is None
+        assert machine.disk.inject_bit_rot("log") is None
         safe = bytes(range(100))
         await machine.begin(lambda disk: disk.replace("log", safe))
         machine.port.append("log", b"later")
-        at = machine.disk.rot("log")
+        at = machine.disk.inject_bit_rot("log")
         assert at is not None
         now = machine.port.read("log")
         assert len(now) == 105
@@ -675,11 +675,11 @@ def test_a_misdirected_sector_is_in_anothers_place_and_not_in_its_own(simulate: 
         machine = Machine(loop, 1)
         short = bytes(TAIL_BYTES + SECTOR_BYTES)
         await machine.begin(lambda disk: disk.replace("short", short))
-        assert machine.disk.misdirect("short") is None
+        assert machine.disk.inject_misdirected_write("short") is None
         safe = b"".join(bytes([1 + number]) * SECTOR_BYTES for number in range(20))
         await machine.begin(lambda disk: disk.replace("log", safe))
         machine.port.append("log", b"later")
-        moved = machine.disk.misdirect("log")
+        moved = machine.disk.inject_misdirected_write("log")
         assert moved is not None
         source, target = moved
         expected = bytearray(safe)

@@ -46,9 +46,11 @@ def test_it_ends_as_it_must(check: conformance.Check, lab: Lab, free: None, run:
 def test_what_shapes_links_is_known_before_a_run(lab: Lab, run: Run) -> None:
     async def ask() -> None:
         there = world(lab.config)
-        assert there.besides() >= SHAPE_CAPABILITIES | CLOCK_CAPABILITIES | RESET_CAPABILITIES
-        netem = Netns().shaped_by() == "netem"
-        assert there.shaped_by() == (
+        assert (
+            there.detect_extra_capabilities() >= SHAPE_CAPABILITIES | CLOCK_CAPABILITIES | RESET_CAPABILITIES
+        )
+        netem = Netns().get_traffic_shaper_name() == "netem"
+        assert there.get_traffic_shaper_name() == (
             "netem" if netem else "netfilter's queues, since the kernel has no netem"
         )
 
@@ -93,7 +95,7 @@ def test_hosts_behind_another_one_are_reached_by_an_ordinary_user_with_sudo(
     async def body(cluster: SshCluster) -> None:
         probes = conformance.Probes(cluster)
         await probes.start("n1", "n2")
-        assert await probes.links_that_pass([("n1", "n2"), ("n2", "n1")]) == {("n1", "n2"), ("n2", "n1")}
+        assert await probes.find_working_links([("n1", "n2"), ("n2", "n1")]) == {("n1", "n2"), ("n2", "n1")}
         assert (await cluster.run("n1", ["id", "-un"])).stdout == b"root\n"
         assert (await cluster.run("n1", ["id", "-un"], user=STRANGER)).stdout == f"{STRANGER}\n".encode()
         # What a client asks for travels by SSH, which no cut touches.

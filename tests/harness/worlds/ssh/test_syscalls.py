@@ -22,7 +22,7 @@ def watched(lab: Lab, lent: Lent, run: Run) -> Iterator[Lent]:
     there = world(lab.config)
 
     async def probe_from_the_hosts_network() -> None:
-        assert there.besides() >= SYSCALL_CAPABILITIES
+        assert there.detect_extra_capabilities() >= SYSCALL_CAPABILITIES
 
     run(probe_from_the_hosts_network())
     there.needed = SYSCALL_CAPABILITIES

@@ -87,7 +87,7 @@ CHECKS = [
 
 
 def test_what_a_kernel_can_do_is_known_before_a_run(machines: VirtualMachines) -> None:
-    assert world(machines).besides() == BESIDES | CLOCK_CAPABILITIES
+    assert world(machines).detect_extra_capabilities() == BESIDES | CLOCK_CAPABILITIES
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=str)
@@ -126,7 +126,7 @@ def test_a_machines_own_clock_is_set_off_and_right_again_at_the_end(
         assert abs(off("n1") - before["n1"]) < 60.0
 
     runner.run(lent.end())
-    assert there.besides() == BESIDES | HOST_CLOCK_CAPABILITIES
+    assert there.detect_extra_capabilities() == BESIDES | HOST_CLOCK_CAPABILITIES
     runner.run(scenario())
 
 
@@ -200,7 +200,7 @@ async def main():
             await cluster.kill(node)
     await cluster.close()
 
-print(Netns().shaped_by(), flush=True)
+print(Netns().get_traffic_shaper_name(), flush=True)
 asyncio.run(main())
 """
 

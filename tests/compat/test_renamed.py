@@ -1,0 +1,182 @@
+"""Classes that implement or override a renamed method under its old name are still called."""
+
+import asyncio
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from importlib import import_module
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain import ROOT, Maintainable, Operation, Options, Reconfigurable, Replicated, System, Workload
+from splitbrain._compat.renamed import RENAMED, KeepsOldNames, accept_old_names
+from splitbrain.checkers.linearizability.models import Counter
+from splitbrain.harness import registry
+from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.test import Environment, get_online_checkers
+from splitbrain.harness.worlds import HostDependentWorld
+from splitbrain.harness.worlds.memory import Memory as MemoryWorld
+from splitbrain.workloads.register import Register
+
+OPTIONS = Options(("n1",), 1)
+CALLED = set()
+
+
+@pytest.mark.parametrize("path", RENAMED)
+def test_both_names_are_the_same_method(path):
+    module, _, name = path.rpartition(".")
+    cls = getattr(import_module(f"splitbrain.{module}"), name)
+    pairs = [(getattr(cls, old, None), getattr(cls, new, None)) for old, new in RENAMED[path].items()]
+    assert isinstance(cls, KeepsOldNames)
+    assert any(old for old, _ in pairs) and all(old is new for old, new in pairs)
+
+
+def test_old_and_new_overrides_each_run_once_through_super():
+    class Old(Memory):
+        def files(self, record):
+            return ("old", *super().files(record))
+
+    class New(Old):
+        def get_data_file_patterns(self, record):
+            return ("new", *super().get_data_file_patterns(record))
+
+    class Mixin:
+        def files(self, record):
+            return ("mixin", *super().files(record))
+
+    class Mixed(Mixin, New):
+        pass
+
+    assert Mixed().get_data_file_patterns("log") == Mixed().files("log") == ("mixin", "new", "old", "**")
+
+
+def test_an_abstract_method_may_be_implemented_under_its_old_name():
+    class Reads(Workload):
+        generator = open = checkers = None
+
+    class Complete(Reads):
+        def probe(self):
+            return Operation("read")
+
+    assert Complete().make_probe_operation().f == "read"
+    with pytest.raises(TypeError, match="make_probe_operation"):
+        Reads()
+
+
+def test_a_patch_of_the_old_name_takes_effect_and_is_undone(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Memory, "missing", lambda self, options: "patched")
+        assert Memory().find_setup_problem(OPTIONS) == "patched"
+    assert Memory().find_setup_problem(OPTIONS) is None
+
+
+def test_a_method_may_be_assigned_to_an_instance_or_delegated():
+    class Proxy:
+        def __getattr__(self, name):
+            return getattr(SimpleNamespace(files=lambda record: ("mine",)), name)
+
+    assigned = Memory()
+    assigned.files = lambda record: ("mine",)
+    for system in (assigned, Proxy()):
+        assert Environment(None, system, OPTIONS, Random(1)).system.get_data_file_patterns("log") == ("mine",)
+
+
+def test_a_duck_typed_class_satisfies_the_optional_protocols():
+    class Operated:
+        operations = ("compact",)
+
+        async def operate(self, cluster, options, node, operation):
+            return operation
+
+    class Replacing:
+        forget = is_whole = hand_over = lambda *_: None
+
+    class Host:
+        besides = forbidden = lambda self: {}
+
+    assert isinstance(Operated(), Maintainable) and not isinstance(Operated(), Replicated)
+    assert asyncio.run(Operated().perform_maintenance_operation(None, OPTIONS, "n1", "compact")) == "compact"
+    assert issubclass(Replacing, Reconfigurable) and not issubclass(dict, Replicated)
+    assert isinstance(Host(), HostDependentWorld) and not isinstance(MemoryWorld(), HostDependentWorld)
+
+
+def test_a_model_may_override_the_old_name():
+    class Doubled(Counter):
+        def holding(self, value):
+            return 2 * super().holding(value)
+
+    assert Doubled().with_initial_value(4).initial == Doubled().beginning(4).initial == 8
+
+
+def test_a_duck_typed_online_checker_is_called():
+    class Followed:
+        def followers(self, test):
+            return [SimpleNamespace(event=lambda op: f"saw {op}")]
+
+    [checker] = get_online_checkers(SimpleNamespace(workload=Followed()))
+    assert checker.check_event(1) == "saw 1"
+
+
+def test_a_field_with_an_old_name_is_no_method():
+    @dataclass
+    class Sized(Memory):
+        members: list = field(default_factory=list)
+
+    assert Sized().members == []
+    assert Sized.read_member_statuses is Memory.read_member_statuses
+
+
+def test_two_methods_under_the_two_names_are_refused():
+    members = {"form": lambda *_: 1, "join_nodes_into_cluster": lambda *_: 2}
+    with pytest.raises(TypeError, match="Mine defines both `form` and `join_nodes_into_cluster`"):
+        type("Mine", (Memory,), members)
+    with pytest.raises(TypeError, match="Mine defines both"):
+        accept_old_names(type("Mine", (), members)(), System)
+
+
+def make_old_duck(cls, renamed):
+    """Return a class that delegates to `cls` without inheriting from it, and has only the old names."""
+
+    def make_method(name):
+        def call(self, *arguments):
+            CALLED.add(name)
+            return getattr(self._inner, name)(*arguments)
+
+        return call
+
+    def get_attribute(self, name):
+        if name in renamed.values() or name == "_inner":
+            raise AttributeError(name)
+        return getattr(self._inner, name)
+
+    members = {
+        name: make_method(name) for name in dir(cls) if name[0] != "_" and callable(getattr(cls, name))
+    }
+    members = {name: method for name, method in members.items() if name not in renamed.values()}
+    return type(f"Old{cls.__name__}", (), {**members, "_inner": cls(), "__getattr__": get_attribute})
+
+
+OldSystem = make_old_duck(Memory, RENAMED["harness.systems.System"])
+OldWorkload = make_old_duck(Register, RENAMED["harness.test.Workload"])
+OldWorld = make_old_duck(MemoryWorld, RENAMED["harness.worlds.World"])
+
+
+def test_a_stored_run_may_name_a_duck_typed_class():
+    assert registry.has_protocol_methods(make_old_duck(Memory, RENAMED["harness.systems.System"]), System)
+
+
+def test_a_run_calls_duck_typed_classes_by_their_old_names(tmp_path):
+    classes = [
+        f"--{kind.lower()}=tests.compat.test_renamed:Old{kind}" for kind in ("System", "Workload", "World")
+    ]
+    words = ["test", *classes, "--nemesis=none", "--time-limit=1", f"--store={tmp_path}"]
+    program = (
+        "from splitbrain.harness.cli import main; from tests.compat.test_renamed import CALLED; "
+        f"assert main({words!r}) == 0; print(*CALLED)"
+    )
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    called = set(done.stdout.splitlines()[-1].split())
+    assert {"missing", "form", "kv", "settled", "replicas", "copy", "probe"} <= called
