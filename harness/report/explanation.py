@@ -23,6 +23,7 @@ from splitbrain.harness.report.formatting import format_duration, format_nodes, 
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import Run
+from splitbrain.harness.terminal import make_printable
 
 GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
@@ -67,13 +68,13 @@ class Explanation:
 
 
 def explain_run(directory: Path) -> list[str]:
-    """Return the explanation of the run in `directory` as plain sentences, or [] if there is nothing to
-    explain. Raises NotADirectoryError or NewerFormat."""
+    """Return the explanation of the run in `directory` as sentences for a terminal, or [] if there is
+    nothing to explain. Raises NotADirectoryError or NewerFormat."""
     run = run_files.load(directory)
     findings = list_findings(run)
     logs = run_logs.read_logs(run, findings[0].at) if findings else []
     explanations = build_explanations(run, findings, logs)
-    return [sentence for one in explanations for sentence in one.sentences]
+    return [make_printable(sentence) for one in explanations for sentence in one.sentences]
 
 
 def list_findings(run: Run) -> list[Finding]:

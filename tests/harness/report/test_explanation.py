@@ -237,6 +237,14 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     ]
 
 
+def test_control_characters_do_not_reach_the_terminal(story: Story) -> None:
+    story.call(1, "n1", "add", "\x1b[2J")
+    story.call(2, "n1", "read", None, [])
+    first, _ = story.explain(SetFull())
+    assert first.isprintable()
+    assert "[2J" in first
+
+
 def test_a_broken_invariant_is_the_headline_and_is_located_at_its_subject(story: Story) -> None:
     story.call(1, "n1", "write", 1, key="r1")
     message = "Leader Completeness: n3 leads without an entry of n2 (seen on n1)"
