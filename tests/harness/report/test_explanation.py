@@ -192,6 +192,16 @@ def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(
     assert story.explain()[1].startswith(f"The last fault before it on n2: {text} from 3.000 s")
 
 
+def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
+    fired = {"fired": {"n2": {"syscall": "write", "path": "wal/0.log", "after": 1.5}}}
+    story.inject("syscall", 3, 6, fired, nodes=["n2"], action="kill", step="kill at write 2 of wal/#.log")
+    story.read_stale_value(5, "n2")
+    assert story.explain()[1] == (
+        "In effect on n2: syscall fault (kill at write 2 of wal/#.log) on n2 (fired at 4.500 s on wal/0.log "
+        "of n2) from 4.500 s to 6.000 s, which began 500 ms earlier."
+    )
+
+
 def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(story: Story) -> None:
     story.read_stale_value(12, "n3")
     story.call(8, "n1", "write", 5, key="r2")
