@@ -70,6 +70,12 @@ case amqqueue:get_pid(Used) of {_, Node} -> Node; Pid when is_pid(Pid) -> node(P
 SETTLED = """{length(rabbit_nodes:all_running()),
     try rabbit_node_monitor:partitions() catch error:undef -> [] end}."""
 """Version 4.3 removed Mnesia, and with it the list of partitions."""
+LEADERLESS = (
+    _WITH_QUEUES + "[Q || Q <- Quorum, element(1, ra:members(amqqueue:get_pid(Q), 500)) /= ok] /= []."
+)
+"""Whether a quorum queue has no leader. A broker still confirms that such a queue exists."""
+_SYNC_DIRECTORIES = """cd "$0" && find data -path '*/quorum/*' -type d -exec sync {} +"""
+_SYNC_TABLES = "[dets:sync(Table) || Table <- dets:all()], ok."
 MIRRORS = """rabbit_policy:set(<<"/">>, <<"mirrors">>, <<".*">>,
     [{<<"ha-mode">>, <<"all">>}, {<<"ha-sync-mode">>, <<"automatic">>},
      {<<"ha-promote-on-shutdown">>, <<"always">>}],
@@ -212,10 +218,14 @@ class RabbitMQ(System):
             await client.close()
         except (Refused, Indeterminate) as error:
             raise SetupError(f"the queues cannot be declared: {error}") from error
+        if get_setting(options, "setup_files") == "protected":
+            await asyncio.gather(*(_sync_new_queues(cluster, node) for node in options.nodes))
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every node sees all others, and has recovered from all partitions."""
-        return all(await asyncio.gather(*(_has_settled(cluster, options, node) for node in options.nodes)))
+        """Return whether every node sees all others, no partition is left, and each queue has a leader."""
+        if not all(await asyncio.gather(*(_has_settled(cluster, options, node) for node in options.nodes))):
+            return False
+        return await _evaluate_erlang(cluster, options.nodes[0], LEADERLESS) == "{ok, false}"
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that most brokers name as the leader or master of the queue in use."""
@@ -265,6 +275,12 @@ class RabbitMQ(System):
 
 async def _has_settled(cluster: Cluster, options: Options, node: str) -> bool:
     return await _evaluate_erlang(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
+
+
+async def _sync_new_queues(cluster: Cluster, node: str) -> None:
+    """Sync the files by which a broker finds its quorum queues. See docs/found/rabbitmq-queue-config.md."""
+    await _run_erlang_setup_step(cluster, node, _SYNC_TABLES, "the queues' names are not synced")
+    (await cluster.run(node, ["sh", "-c", _SYNC_DIRECTORIES, cluster.home(node)], START_SECONDS)).check()
 
 
 async def _run_erlang_setup_step(cluster: Cluster, node: str, expression: str, failure: str) -> None:

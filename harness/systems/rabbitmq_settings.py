@@ -4,6 +4,7 @@
     log=quorum                  or stream: the type of the queue in the workload `stream`
     partitions=pause_minority   or autoheal: `cluster_partition_handling`, which only Mnesia has
     feature_flags=protected     or exposed: whether power cuts can empty that file, which is never synced
+    setup_files=protected       or exposed: whether power cuts can make a broker lose its new quorum queues
     x-NAME=VALUE                an argument of the quorum queues, such as x-quorum-initial-group-size=5
     NAME=VALUE                  any line of rabbitmq.conf. The broker does not boot with an unknown one.
 
@@ -28,6 +29,7 @@ SETTINGS: Mapping[str, tuple[str, ...]] = {
     "log": ("quorum", "stream"),
     "partitions": ("pause_minority", "autoheal"),
     "feature_flags": ("protected", "exposed"),
+    "setup_files": ("protected", "exposed"),
 }
 """The adapter's own settings, each with its default first. RabbitMQ's default for `partitions` is "ignore",
 with which an operator must end each partition."""

@@ -1,16 +1,20 @@
 """Adapters protect the set-up files that their systems never sync, unless `setup_files=exposed`.
 
-Scripts stand in for the systems: they write these files in the same way, on disks that lose unsynced changes.
+The disks lose unsynced changes. Scripts stand in for Consul and Patroni, and write the files as they do.
 """
 
 import asyncio
 import json
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
+from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul import Consul
 from splitbrain.harness.systems.patroni import Patroni
+from splitbrain.harness.systems.rabbitmq import RabbitMQ
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.clusters import TIMEOUT, options_of, wait_until
 from tests.support.privileges import require_fuse
@@ -106,6 +110,35 @@ def test_patroni_keeps_its_access_rules_unless_the_files_are_exposed(tmp_path, s
         return False
 
     assert run_on_disk(tmp_path, is_damaged) is (setting == "exposed")
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(RabbitMQ().missing(options_of(1)) is not None, reason="RabbitMQ is not installed")
+def test_a_new_quorum_queue_survives_and_a_broker_without_it_has_not_settled(tmp_path):
+    system, options = RabbitMQ(), options_of(1)
+
+    async def restart(cluster):
+        async def is_listening():
+            with suppress(Refused):
+                await (await system.kv(cluster, options, "n1")).close()
+                return True
+            return False
+
+        await cluster.power_off("n1")
+        await system.start(cluster, options, "n1")
+        await wait_until(is_listening)
+
+    async def use(cluster):
+        await system.start(cluster, options, "n1")
+        await system.form(cluster, options)
+        await restart(cluster)
+        await wait_until(partial(system.has_finished_recovering, cluster, options))
+        remove = 'cd "$0"/data/*/quorum/*/2F_LOG* && rm config && sync .'
+        (await cluster.run("n1", ["sh", "-c", remove, cluster.home("n1")])).check()
+        await restart(cluster)
+        assert not await system.has_finished_recovering(cluster, options)
+
+    run_on_disk(tmp_path, use)
 
 
 @pytest.mark.parametrize("system", [Consul(), Patroni()])
