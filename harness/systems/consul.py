@@ -41,6 +41,8 @@ _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion
 PUSH_PULL_INTERVAL = 30.0
 RECONNECT_INTERVAL = 30.0
 TCP_TIMEOUT = 10.0
+DEAD_NODE_RECLAIM_TIME = 30.0
+"""Seconds for which gossip refuses a new address for a dead member (agent/consul/config.go)."""
 SYNC_INTERVAL = 120.0
 """Seconds until an agent repairs a failed sync with the catalog: the anti-entropy interval of a minute, and a
 random stagger of as much again (agent/ae/ae.go)."""
@@ -223,7 +225,13 @@ class Consul(Proconsul):
         )
 
     def recovery_bound(self, options: Options) -> float:
-        return compute_max_leaderless_seconds(options) + RECONNECT_INTERVAL
+        """Return how long Consul may take to serve again: after a partition, or after servers have moved.
+
+        A moved server is first declared dead at its old address. The others accept the new address at the
+        first push/pull after the reclaim time, and until then cannot forward to that server if it leads.
+        """
+        after_move = self.membership_bounds(options).detect + DEAD_NODE_RECLAIM_TIME + PUSH_PULL_INTERVAL
+        return max(compute_max_leaderless_seconds(options) + RECONNECT_INTERVAL, after_move)
 
 
 @cache

@@ -136,3 +136,8 @@ def test_a_log_store_is_refused_before_consul_had_a_choice(version, message):
     options = replace(THREE, agent=["sh", "-c", f"echo Consul v{version}"])
     assert Consul().find_setup_problem(options) is None
     assert Consul().find_setup_problem(replace(options, extra={"raft_logstore": "{}"})) == message
+
+
+def test_consul_has_time_to_learn_the_address_of_a_moved_leader():
+    """Gossip refuses the address for 30 s after the old one is dead, and repeats it only every 30 s."""
+    assert Consul().recovery_bound(THREE) >= Consul().membership_bounds(THREE).detect + 60
