@@ -27,6 +27,7 @@ NIGHTLY = pytest.mark.nightly
         pytest.param("clock", "register,leader", marks=NIGHTLY),
         pytest.param("power,disk", "register,set", marks=NIGHTLY),
         pytest.param("crash-point", "register,set", marks=NIGHTLY),
+        pytest.param("syscall", "register,set", marks=NIGHTLY),
     ],
 )
 def test_proconsul_keeps_its_promises_under(nemesis: str, workload: str, suite: Callable[..., Any]) -> None:

@@ -68,7 +68,7 @@ async def append_until_killed(probes):
     cluster, before = probes.cluster, len(probes.cluster.exits)
     exited = asyncio.Event()
     cluster.on_exit(lambda _: exited.set())
-    with pytest.raises((OSError, EOFError, ValueError, AssertionError)):
+    with pytest.raises(ConnectionResetError):
         for number in range(1, 10):
             await probes.ask("n1", "append", str(number))
     await exited.wait()

@@ -213,6 +213,7 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "corruption": lambda: cluster.shape({("n1", "n2"): Shape(corrupted=0.5)}),
         "bandwidth": lambda: cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)}),
         "protocols": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5, protocol="udp")}),
+        "message order": lambda: cluster.shape({("n1", "n2"): Shape(held=True)}),
         "resets": lambda: await_and_discard(cluster.reset([("n1", "n2")])),
         "little processor": lambda: cluster.apply_resource_limits("n1", ResourceLimits(processor=0.5)),
         "little memory": lambda: cluster.apply_resource_limits("n1", ResourceLimits(memory_mb=1.0)),
