@@ -59,7 +59,7 @@ SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
     "stalled disk",
     *RESOURCE_CAPABILITIES,
     *SYSCALL_CAPABILITIES,
-    *("jitter", "corruption", "bandwidth", "protocols"),
+    *("jitter", "corruption", "bandwidth", "protocols", "message order"),
 }
 
 CRASH_EXIT_CODE = 70

@@ -26,6 +26,7 @@ def test_it_conforms(check: conformance.Check, tmp_path: Path) -> None:
 
 def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
     of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *RESOURCE_CAPABILITIES}
+    of_kernels |= {"message order"}
     of_processes = {"commands", "clients", "users", "stalled disk"}  # a stall stops only some threads
     assert CAPABILITIES.keys() - Sim.capabilities == of_processes | of_kernels | SYSCALL_CAPABILITIES
 
