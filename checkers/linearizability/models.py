@@ -30,7 +30,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
-from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.checkers._common.decimals import has_excess_digits, is_number, to_exact_number
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import History
@@ -71,7 +71,7 @@ class Call:
     gave = may_have_returned
 
 
-class Model(metaclass=KeepsOldNames):
+class Model:
     """The sequential specification of an object, against which linearizability is checked.
 
     A subclass sets `functions` and `initial`, and implements `step`:
@@ -117,6 +117,11 @@ class Model(metaclass=KeepsOldNames):
         model = copy(self)
         object.__setattr__(model, "initial", self.make_state_from_value(value))
         return model
+
+    def __init_subclass__(cls, **keywords: Any) -> None:
+        # Not a metaclass, because a model may have a base with one of its own, such as `msgspec.Struct`.
+        super().__init_subclass__(**keywords)
+        accept_old_names(cls, Model)
 
 
 # --- Registers -----------------------------------------------------------------------------------------

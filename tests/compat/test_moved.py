@@ -26,6 +26,7 @@ UNRELATED = {
     "impl.features.query.execution.Found",
     "impl.features.txn.Found",
     "impl.raft.membership.changed",
+    "impl.server.probes.Finding",
     "impl.server.bootstrap.Ledger",
     "impl.server.recovery.KEPT",
     "impl.server.requests.Order",

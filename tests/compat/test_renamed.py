@@ -8,11 +8,12 @@ from importlib import import_module
 from random import Random
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from splitbrain import ROOT, Maintainable, Operation, Options, Reconfigurable, Replicated, System, Workload
 from splitbrain._compat.renamed import RENAMED, KeepsOldNames, accept_old_names
-from splitbrain.checkers.linearizability.models import Counter
+from splitbrain.checkers.linearizability.models import Counter, Model
 from splitbrain.harness import registry
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, get_online_checkers
@@ -29,7 +30,7 @@ def test_both_names_are_the_same_method(path):
     module, _, name = path.rpartition(".")
     cls = getattr(import_module(f"splitbrain.{module}"), name)
     pairs = [(getattr(cls, old, None), getattr(cls, new, None)) for old, new in RENAMED[path].items()]
-    assert isinstance(cls, KeepsOldNames)
+    assert isinstance(cls, KeepsOldNames) or cls is Model  # which uses `__init_subclass__`
     assert any(old for old, _ in pairs) and all(old is new for old, new in pairs)
 
 
@@ -180,3 +181,13 @@ def test_a_run_calls_duck_typed_classes_by_their_old_names(tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
     called = set(done.stdout.splitlines()[-1].split())
     assert {"missing", "form", "kv", "settled", "replicas", "copy", "probe"} <= called
+
+
+def test_a_model_may_have_a_base_with_its_own_metaclass():
+    class Doubling(Model, msgspec.Struct):
+        factor: int = 2
+
+        def holding(self, value):
+            return self.factor * value
+
+    assert Doubling().make_state_from_value(4) == 8
