@@ -21,7 +21,7 @@ from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
 from splitbrain.harness.report.findings import Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
-from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
+from splitbrain.harness.report.roles import LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import Run
 from splitbrain.harness.terminal import make_printable
 
@@ -218,11 +218,11 @@ class _Narrator:
         else:
             order = f"began {format_duration(at - span.begin)} earlier"
         role = self._roles.find_victim_role(span)
-        if role == LEADER and self._roles.find_role(span.victim or "", min(span.end, at)) == DEPOSED:
+        if role == LEADER and self._roles.find_role(span.victim or "", min(span.end, at)) not in ("", LEADER):
             role += ", and was deposed meanwhile"
         victim = f" ({span.victim} was {role})" if role else ""
         end = "the end" if math.isinf(span.end) else format_seconds(span.end)
-        return f"{span.text}{victim} from {format_seconds(span.begin)} to {end}, which {order}"
+        return f"{span.text}{victim}, from {format_seconds(span.begin)} to {end}, which {order}"
 
     def _group_operations(self, operations: Sequence[Op]) -> list[AffectedGroup]:
         times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)

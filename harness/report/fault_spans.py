@@ -79,10 +79,10 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     end_ns = completed_ns if is_action and not value.get("background") else fault.end_ns
     text, delay = _describe_fault(fault, value, hit, nodes), 0.0
     if firings := _list_firings(value):
-        after, node, path = firings[0]
+        after, node = firings[0]
         if value.get("absence") is None:  # otherwise it began with a kill
             delay = after
-        text += f" (fired at {format_seconds(fault.begin_ns / 1e9 + after)} on {path} of {node})"
+        text += f", fired at {format_seconds(fault.begin_ns / 1e9 + after)}" + f" on {node}" * (len(hit) > 1)
     return FaultSpan(
         requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9 + delay,
         begin=fault.begin_ns / 1e9 + delay,
@@ -102,11 +102,11 @@ def _list_named_nodes(value: Any, *fields: str) -> list[str]:
     return [*map(str, next((one for one in named if one and isinstance(one, list | dict)), ()))]
 
 
-def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str, str]]:
-    """Return (seconds after the start, node, file) for each system call at which the fault fired."""
+def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str]]:
+    """Return (seconds after the start, node) for each system call at which the fault fired."""
     fired = value.get("fired")
     return sorted(
-        (call["after"], node, str(call.get("path")))
+        (call["after"], node)
         for node, call in (fired.items() if isinstance(fired, Mapping) else ())
         if isinstance(call, Mapping) and isinstance(call.get("after"), int | float)
     )

@@ -79,7 +79,7 @@ def test_lost_writes_are_grouped_by_node_role_and_time(story: Story) -> None:
     assert story.explain(SetFull()) == [
         "First wrong event: At 4.125 s, n2 acknowledged “add 1”. It was missing on n1 at 9.000 s.",
         "At that time, n2 was the deposed leader.",
-        "In effect on n2: partition of n2 from n1 n3 (n2 was the leader, and was deposed meanwhile) "
+        "In effect on n2: partition of n2 from n1 n3 (n2 was the leader, and was deposed meanwhile), "
         "from 3.000 s to 6.000 s, which began 1.12 s earlier.",
         "All 32 lost writes were acknowledged by n2 (the deposed leader), between 4.125 s and 4.900 s.",
     ]
@@ -125,7 +125,7 @@ def test_a_loss_names_the_fault_between_the_last_sighting_and_the_first_miss(sto
     assert first.endswith("It was still read on n2 at 4.000 s, and was missing on n3 at 7.000 s.")
     assert context == [
         "No fault had touched n1 by then.",
-        "Before it was found missing: kill of n1 n2 n3 from 5.000 s to 6.000 s, which began 4.00 s later.",
+        "Before it was found missing: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s later.",
     ]
 
 
@@ -136,7 +136,7 @@ def test_a_fault_on_another_node_is_not_attributed_to_this_one(story: Story) -> 
     assert story.explain() == [
         "First wrong event: At 5.000 s, n2 answered “read 1” on key r1 (process 14, begun at 4.998 s).",
         "No fault had touched n2 by then.",
-        "In effect elsewhere: pause of n3 from 3.000 s to 6.000 s, which began 2.00 s earlier.",
+        "In effect elsewhere: pause of n3, from 3.000 s to 6.000 s, which began 2.00 s earlier.",
     ]
 
 
@@ -165,9 +165,9 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
     story.inject("gremlin", 3, 4, nodes=["n2"])
     story.read_stale_value(5, "n2")
     assert story.explain()[1:] == [
-        "The last fault before it on n2: gremlin fault on n2 from 3.000 s to 4.000 s, "
+        "The last fault before it on n2: gremlin fault on n2, from 3.000 s to 4.000 s, "
         "which ended 1.00 s earlier.",
-        "Operator action at the same time: maintenance (defragmentation) on n2 from 2.000 s to 3.500 s, "
+        "Operator action at the same time: maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
         "which ended 1.50 s earlier.",
     ]
 
@@ -189,7 +189,7 @@ def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(
 ) -> None:
     story.inject(kind, 3, 4, **value)
     story.read_stale_value(5, "n2")
-    assert story.explain()[1].startswith(f"The last fault before it on n2: {text} from 3.000 s")
+    assert story.explain()[1].startswith(f"The last fault before it on n2: {text}, from 3.000 s")
 
 
 def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
@@ -197,8 +197,8 @@ def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
     story.inject("syscall", 3, 6, fired, nodes=["n2"], action="kill", step="kill at write 2 of wal/#.log")
     story.read_stale_value(5, "n2")
     assert story.explain()[1] == (
-        "In effect on n2: syscall fault (kill at write 2 of wal/#.log) on n2 (fired at 4.500 s on wal/0.log "
-        "of n2) from 4.500 s to 6.000 s, which began 500 ms earlier."
+        "In effect on n2: syscall fault (kill at write 2 of wal/#.log) on n2, fired at 4.500 s, "
+        "from 4.500 s to 6.000 s, which began 500 ms earlier."
     )
 
 
@@ -216,7 +216,7 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
         "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged on n1 "
         "at 8.000 s. Of the 2 differing keys, no other has an older known write.",
         "No fault had touched n3 by then.",
-        "Afterwards on n3: kill of n3 from 8.010 s to 8.500 s, which began 10.0 ms later.",
+        "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms later.",
     ]
     headline, _, why = formatting.build_headline(run_files.load(story.directory).results)
     assert headline == "Replicas have diverged"
@@ -242,7 +242,7 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     crash = ProblemRecord(kind="crash", message="n2 ended on its own: exit status 1", at=3.25)
     assert story.explain(problems=[crash]) == [
         "First wrong event: At 3.250 s, n2 exited by itself.",
-        "The last fault before it on n2: power cut of n2 from 2.000 s to 3.000 s, "
+        "The last fault before it on n2: power cut of n2, from 2.000 s to 3.000 s, "
         "which ended 250 ms earlier.",
     ]
 
