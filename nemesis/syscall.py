@@ -56,8 +56,8 @@ RUNNING, RECOVERY, CATCH_UP = PHASES = ("running", "recovery", "catch-up")
 ACTIONS = ("hold-kill", "hold-kill", "hold-kill", "kill", "hold")
 """The actions of `syscall`, in proportion. A hold before a kill exposes what other threads do too early."""
 
-_HOLD_SECONDS = {"hold-kill": (0.02, 0.1, 0.2, 0.5), "hold": (0.02, 0.2, 1.0, 3.0)}
-"""On a busy machine, the other threads need about 0.1 s to get ahead of a held one."""
+_HOLD_SECONDS = {"hold-kill": (0.005, 0.02, 0.05, 0.2), "hold": (0.02, 0.2, 1.0, 3.0)}
+"""The other threads need time to get ahead of a held one, but in a long hold they may save its data too."""
 _ORDINAL_MAX = 100
 _SHORT_FAULT_SECONDS = 1.5
 """The least length of the faults into which a long one is split."""

@@ -18,10 +18,11 @@ _ENDLESS_SECONDS = 600.0
 @check("write trap")
 async def a_held_write_blocks_only_its_thread_and_is_made_afterwards(probes: Probes) -> None:
     async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
-        assert await probes.ask("n1", "read") == "" and not response.done()
+        assert await probes.ask("n1", "write", "other ") is None
+        assert await probes.ask("n1", "read") == "other " and not response.done()
         outcome = await _get_cluster(probes).disarm_syscall_fault("n1")
         assert await response is None
-    assert await probes.ask("n1", "read") == "held"
+    assert await probes.ask("n1", "read") == "other held"
     assert outcome is not None and (outcome["syscall"], outcome["path"]) == ("write", "kept")
     assert "killed" not in outcome and not probes.cluster.exits
 
