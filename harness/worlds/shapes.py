@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Literal
 
 Protocol = Literal["", "tcp", "udp"]
@@ -75,6 +75,18 @@ class Shape:
     def is_gated(self) -> bool:
         """Whether packets are held or trickle, which only splitbrain's own packet handling can do."""
         return self.held or self.trickle_ms > 0
+
+    def speed_up(self, factor: int) -> Shape:
+        """Return the shape that has the same effect on a cluster whose time passes `factor` times as fast."""
+        return replace(
+            self,
+            # The default is not a request for a delay, so it must stay the default.
+            delay_ms_max=self.delay_ms_max / (factor if self.late or self.twice else 1),
+            latency_ms=self.latency_ms / factor,
+            jitter_ms=self.jitter_ms / factor,
+            trickle_ms=self.trickle_ms / factor,
+            rate_kbit=self.rate_kbit * factor,
+        )
 
     def list_required_capabilities(self) -> frozenset[str]:
         """Return the `worlds.CAPABILITIES` that this shape requires."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import io
 import json
 import os
@@ -16,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError
+from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, fast_loop
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
@@ -189,7 +188,7 @@ class Docker(metaclass=KeepsOldNames):
             yield from leftovers.clean(engine)
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        return asyncio.run(main)
+        return fast_loop.run(main)
 
     async def open(
         self, nodes: Sequence[str], directory: Path, seed: int = 0

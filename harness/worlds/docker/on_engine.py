@@ -145,7 +145,8 @@ class ContainerCluster(DiskFaultCluster):
         await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        await self._send_request_to_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
+        encoded = encode_shapes(self._to_real_time(links), self._index)
+        await self._send_request_to_hub({"op": "shape", "shapes": encoded})
 
     async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]

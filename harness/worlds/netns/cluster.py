@@ -29,7 +29,16 @@ from weakref import WeakSet
 
 from splitbrain import ROOT
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.worlds import CommandResult, InjectionError, Link, SetupError, Shape, linux, shapes
+from splitbrain.harness.worlds import (
+    CommandResult,
+    InjectionError,
+    Link,
+    SetupError,
+    Shape,
+    fast_loop,
+    linux,
+    shapes,
+)
 from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
@@ -110,7 +119,7 @@ class Netns(metaclass=KeepsOldNames):
         }
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        return asyncio.run(main)
+        return fast_loop.run(main)
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> NetnsCluster:
         """Create a cluster of 1 to 253 nodes, with addresses from 198.18.0.1. Five nodes take about 0.3 s.
@@ -300,7 +309,8 @@ class NetnsCluster(DiskFaultCluster):
         await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        await self._send_request_to_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
+        encoded = encode_shapes(self._to_real_time(links), self._index)
+        await self._send_request_to_hub({"op": "shape", "shapes": encoded})
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int

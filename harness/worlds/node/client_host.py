@@ -10,6 +10,7 @@ Every message is a four-byte length followed by a pickle. Both ends belong to th
 system under test is ever unpickled. The requests are:
 
     [sys.path]                                    the first message; [] keeps this process's own path
+    ("speed", call, Speed)                        run faster from now on; precedes all clients
     ("make", call, client, pickled (factory, arguments))
     ("call", call, client, method, arguments, keywords)
     ("cancel", call)                              the caller has stopped waiting
@@ -37,6 +38,7 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
+from splitbrain.harness.worlds.skew import Speed
 
 LENGTH_BYTES = 4
 CALL_BYTES = 8
@@ -83,6 +85,8 @@ class _ClientRegistry:
     def dispatch(self, message: tuple[Any, ...]) -> None:
         """Start handling one request from the harness."""
         match message:
+            case ("speed", call, speed):
+                self._start_call(call, _set_speed(speed))
             case ("make", call, client, pickled):
                 self._start_call(call, self._create_client(client, pickled))
             case ("call", call, client, method, arguments, keywords):
@@ -182,6 +186,13 @@ class _ClientRegistry:
         finally:
             if thread is not None:
                 thread.stop()
+
+
+async def _set_speed(speed: Speed) -> None:
+    from splitbrain.harness.worlds.clocks import faster  # imported late: few runs need it
+
+    faster.accelerate_own_process(speed)
+    sys.setswitchinterval(sys.getswitchinterval() * speed.factor)  # each wait for the GIL is a traced call
 
 
 def _clean_up_cancelled_client_creation(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:

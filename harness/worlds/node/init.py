@@ -22,6 +22,8 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "pause"} {"op": "resume"}  SIGSTOP and SIGCONT to all
     {"op": "starve", "scarcity": {...}}    apply resource limits (fields of `worlds.ResourceLimits`)
     {"op": "clock", "skew": {...}}    skew the wall clock (fields of `worlds.Skew`)
+    {"op": "speed", "speed": {...}}   run all future processes faster (fields of `skew.Speed`)
+    {"op": "host time"}               returns the host's wall clock, in nanoseconds
     {"op": "time", "id": 7}           returns that process's wall clock and the host's, in nanoseconds
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
                                       returns the connections that were reset (`links.reset`)
@@ -56,11 +58,12 @@ from splitbrain.harness.worlds import linux, resources
 from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.node.link_probe import LinkProbe
-from splitbrain.harness.worlds.skew import Skew
+from splitbrain.harness.worlds.skew import Skew, Speed
 
 if TYPE_CHECKING:
     from pwd import struct_passwd
 
+    from splitbrain.harness.worlds.clocks.faster import FastClock
     from splitbrain.harness.worlds.clocks.node import Clock
     from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
 
@@ -164,7 +167,8 @@ class _InitProcess:
         self._faults = faults
         self._ids: dict[int, int] = {}  # pid -> request id, for spawned processes that are alive
         self._expected_exits: set[int] = set()  # pids whose exit was requested
-        self._clock: Clock | None = None  # created by the first clock request
+        self._clock: Clock | FastClock | None = None  # created by the first clock request
+        self._fast_clock: FastClock | None = None  # the same object, at a higher speed
         self._syscalls: SyscallSupervisor | None = None  # created by the first request that needs it
         self._limiter = resources.ResourceLimiter(self._signal_all)
 
@@ -216,16 +220,20 @@ class _InitProcess:
                 self._signal_all(signal.SIGSTOP)
                 # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With
                 # the signal pending, such a thread stops before it returns to user space.
-                _await_thread_states("stopped", lambda state: state in "TtZXD")
+                self._await_thread_states("stopped", lambda state: state in "TtZXD")
             case "resume":
                 self._signal_all(signal.SIGCONT)
-                _await_thread_states("running", lambda state: state not in "T")
+                self._await_thread_states("running", lambda state: state not in "T")
                 self._limiter.paused = False
             case "starve":
                 self._limiter.set_limits(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
                 self._call_with_skew_controller(lambda clock: clock.set_skew(skew))
+            case "speed":
+                self._set_speed(Speed(**request["speed"]))
+            case "host time":
+                return time.time_ns()
             case "time":
                 main = self._find_pid(request["id"])
                 return (
@@ -263,7 +271,7 @@ class _InitProcess:
         if request["alone"]:
             self._kill_all()
         watch = request.get("watch")
-        followed = self._clock is not None and self._clock.is_skewed
+        followed = self._clock is not None and self._clock.is_tracing
         serves = self._faults is not None and self._faults.has_disk
         spawn: Spawn = spawn_forked if followed or serves or watch else _spawn
         if request["user"] is not None:
@@ -272,7 +280,7 @@ class _InitProcess:
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
         if self._clock is not None and followed:
-            self._clock.trace_new_child(made)
+            self._call_with_skew_controller(lambda clock: clock.trace_new_child(made))
 
     def _start_supervisor(self, calls: list[str]) -> SyscallSupervisor:
         """Return the supervisor of system calls. The first request starts it, and decides what it watches."""
@@ -294,15 +302,48 @@ class _InitProcess:
 
     def _is_paused(self, pid: int | None) -> bool | None:
         # CPU throttling and the clock's tracer also stop and continue the process.
-        if self.next_tick_ms is not None or (self._clock is not None and self._clock.is_skewed):
+        if self.next_tick_ms is not None:
             return None
         # A thread that has left an uninterruptible wait runs in the kernel until it notices the stop.
         if pid is not None and _is_signal_pending(pid, signal.SIGSTOP):
             return True
-        states = {state for process, _, state in _list_threads() if process == str(pid)} - {*"tZXD"}
+        threads = self._list_thread_states()
+        states = {state for process, _, state in threads if process == str(pid)} - {*"tZXD"}
         return "T" in states if states and not self._was_killed_at_syscall else None
 
-    def _call_with_skew_controller(self, do: Callable[[Clock], _Result]) -> _Result:
+    def _list_thread_states(self) -> Iterator[tuple[str, str, str]]:
+        """Yield each thread's pid, name and state. A stop for the `FastClock` counts as running (R)."""
+        if self._fast_clock is None:
+            yield from _list_threads()
+            return
+        self.reap_children()  # a signal takes effect only when the tracer passes it on
+        for process, thread, state in _list_threads():
+            is_paused = int(thread.partition(" ")[0]) in self._fast_clock.paused_threads
+            yield process, thread, "T" if is_paused else "R" if state == "t" else state
+
+    def _await_thread_states(self, what: str, done: Callable[[str], bool]) -> None:
+        """Wait until `done` accepts the state (proc(5)) of every thread on the node, except the init's.
+
+        Raises Refused on a timeout. `what` names the awaited state in that error's message.
+        """
+        deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
+        while waiting := [(name, state) for _, name, state in self._list_thread_states() if not done(state)]:
+            if time.monotonic() > deadline:
+                names = ", ".join(f"{thread} (state {state})" for thread, state in waiting)
+                raise Refused(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
+            time.sleep(0.0002)
+
+    def _set_speed(self, speed: Speed) -> None:
+        from splitbrain.harness.worlds.clocks import faster  # imported late: few nodes need it
+
+        if self._clock is not None or self._ids:
+            raise Refused("the speed must be set before the node's first process and clock fault")
+        if (why := faster.why_unavailable()) is not None:
+            raise Refused(why)
+        self._clock = self._fast_clock = faster.FastClock(speed)
+        self._fast_clock.trace_forked_children()
+
+    def _call_with_skew_controller(self, do: Callable[[Clock | FastClock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:
@@ -320,6 +361,8 @@ class _InitProcess:
         """
         while self._reap_one_child(os.WNOHANG):
             pass
+        if self._fast_clock is not None:
+            self._fast_clock.resume_stopped_threads()
         if self._syscalls is not None and self._syscalls.has_killed:
             self._kill_all()
             self._syscalls.acknowledge_kill()
@@ -486,19 +529,6 @@ def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str]
 def _make_user_environment(ids: struct_passwd) -> dict[str, str]:
     """Return the environment variables that describe a user: HOME, USER and LOGNAME."""
     return {"HOME": ids.pw_dir, "USER": ids.pw_name, "LOGNAME": ids.pw_name}
-
-
-def _await_thread_states(what: str, done: Callable[[str], bool]) -> None:
-    """Wait until `done` accepts the state (proc(5)) of every thread on the node, except the init's.
-
-    Raises Refused on a timeout. `what` names the awaited state in that error's message.
-    """
-    deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
-    while waiting := [(thread, state) for _, thread, state in _list_threads() if not done(state)]:
-        if time.monotonic() > deadline:
-            names = ", ".join(f"{thread} (state {state})" for thread, state in waiting)
-            raise Refused(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
-        time.sleep(0.0002)
 
 
 def _is_signal_pending(pid: int, signum: int) -> bool:

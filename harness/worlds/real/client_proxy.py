@@ -19,6 +19,7 @@ from typing import Any
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
+from splitbrain.harness.worlds.skew import Speed
 
 MODULE = "splitbrain.harness.worlds.node.client_host"
 """The module that is run inside the network, with a socket's descriptor as its argument."""
@@ -57,6 +58,13 @@ class ClientHost:
         `sys.path`, and defaults to the harness's own.
         """
         return cls(*await asyncio.open_connection(sock=sock), log, sys.path if path is None else path)
+
+    async def set_speed(self, speed: Speed) -> None:
+        """Make the clients' clocks and timeouts run at the cluster's speed. Raises SetupError."""
+        try:
+            await self._send_and_await_response("speed", speed)
+        except ClientError as error:
+            raise SetupError(f"--speed={speed.factor}: the clients cannot run faster: {error}") from error
 
     async def create_client(self, factory: Callable[..., Any], arguments: Sequence[Any]) -> Any:
         """Create a client in the host process, and return its proxy."""

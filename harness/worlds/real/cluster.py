@@ -7,16 +7,27 @@ import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, make_unsupported_error, node_logs
+from splitbrain.harness.worlds import (
+    Exit,
+    InjectionError,
+    Link,
+    SetupError,
+    Shape,
+    Skew,
+    make_unsupported_error,
+    node_logs,
+)
+from splitbrain.harness.worlds.fast_loop import stretch
 from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.resources import ResourceLimits
+from splitbrain.harness.worlds.skew import NORMAL_SPEED, Speed
 
 CLOCK_CAPABILITIES = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
 """The clock capabilities of nodes with an init, if the kernel allows tracing (`worlds.clocks`)."""
@@ -52,6 +63,9 @@ class RealCluster(ABC):
         self._probe_ports: dict[str, int] = {}
         self._nodes_with_syscall_fault: set[str] = set()
         self._log_timer: asyncio.TimerHandle | None = None
+        self._speed = NORMAL_SPEED
+        self._node_speeds: dict[str | None, Speed] = {}
+        """The same speed, relative to the clock of each node's host."""
 
     def log(self, node: str) -> Path:
         self._index[node]
@@ -80,7 +94,7 @@ class RealCluster(ABC):
             node_logs.shorten_log(self.log(node))
         loop = asyncio.get_running_loop()
         self._log_timer = (
-            loop.call_later(_LOG_CHECK_SECONDS, self._shorten_oversized_logs) if running else None
+            loop.call_later(stretch(_LOG_CHECK_SECONDS), self._shorten_oversized_logs) if running else None
         )
 
     def running(self, node: str) -> bool:
@@ -117,6 +131,25 @@ class RealCluster(ABC):
             raise make_unsupported_error(self, "clock reading")
         return await self._hosts[node].read_clock_offset()
 
+    async def set_speed(self, speed: Speed) -> None:
+        """Run all future processes and clients at `speed`. Implements `fast_loop.FastCluster`."""
+
+        async def set_node_speed(node: str, host: NodeHandle) -> None:
+            try:
+                # The factor would multiply any difference between the hosts' clocks.
+                own = replace(speed, host_ns=speed.host_ns + await host.measure_host_clock_error_ns())
+                await host.request({"op": "speed", "speed": asdict(own)})
+            except InjectionError as error:
+                raise SetupError(f"--speed={speed.factor}: {node} cannot run faster: {error}") from error
+            self._node_speeds[node] = own
+
+        await asyncio.gather(*(set_node_speed(node, host) for node, host in self._hosts.items()))
+        self._speed = speed
+
+    def _to_real_time(self, links: Mapping[Link, Shape]) -> Mapping[Link, Shape]:
+        """Convert the delays and rates of links from the cluster's time to the kernel's."""
+        return {link: shape.speed_up(self._speed.factor) for link, shape in links.items()}
+
     async def _kill_nodes(self) -> None:
         """Kill the processes on all nodes, and close the control connections.
 
@@ -152,12 +185,16 @@ class RealCluster(ABC):
         if fault.call not in self._watched_calls:
             raise make_unsupported_error(self, CAPABILITY_BY_CALL[fault.call])
         self._nodes_with_syscall_fault.add(node)
+        fault = replace(fault, hold=fault.hold / self._speed.factor)
         await self._hosts[node].request({"op": "arm", "fault": asdict(fault), "watch": self._watched_calls})
 
     async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
         self._nodes_with_syscall_fault.discard(node)
         outcome: Mapping[str, Any] | None = await self._hosts[node].send_request_for_result({"op": "disarm"})
-        return outcome
+        if outcome is None:
+            return None
+        seconds = {name: outcome[name] * self._speed.factor for name in ("after", "held") if name in outcome}
+        return {**outcome, **seconds}
 
     def has_syscall_fault(self, node: str) -> bool:
         return node in self._nodes_with_syscall_fault
@@ -184,7 +221,7 @@ class RealCluster(ABC):
                 for node, to in targets.items()
             )
         )
-        await asyncio.sleep(_PROBE_SECONDS)
+        await asyncio.sleep(stretch(_PROBE_SECONDS))
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
         request = {"op": "receive probes", "token": token}
@@ -257,10 +294,21 @@ class RealCluster(ABC):
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
         starting = self._client_hosts.get(at)
         if starting is None or (starting.done() and (starting.exception() or starting.result().has_ended)):
-            self._client_hosts[at] = asyncio.create_task(self._start_client_host(at))
+            self._client_hosts[at] = asyncio.create_task(self._start_client_host_at_speed(at))
         # Concurrent callers share the task, so cancelling one of them must not cancel it.
         host = await asyncio.shield(self._client_hosts[at])
         return await host.create_client(factory, arguments)
+
+    async def _start_client_host_at_speed(self, at: str | None) -> ClientHost:
+        """Start a client host whose time is the cluster's, so that its heartbeats and leases keep pace."""
+        host = await self._start_client_host(at)
+        if self._speed.factor != 1:
+            try:
+                await host.set_speed(self._node_speeds.get(at, self._speed))
+            except BaseException:
+                host.close()
+                raise
+        return host
 
     @abstractmethod
     async def _start_client_host(self, at: str | None) -> ClientHost: ...

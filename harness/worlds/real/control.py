@@ -20,6 +20,7 @@ from dataclasses import asdict
 from typing import Any, BinaryIO
 
 from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, Link, SetupError, Shape
+from splitbrain.harness.worlds.fast_loop import stretch
 from splitbrain.harness.worlds.links.reset import Connection
 
 _MESSAGE_BYTES_MAX = 1 << 20
@@ -96,7 +97,7 @@ class Channel:
         response: asyncio.Future[tuple[list[int], Any]] = self._loop.create_future()
         self._waiting.append(response)
         try:
-            async with asyncio.timeout(_ANSWER_TIMEOUT_SECONDS):
+            async with asyncio.timeout(stretch(_ANSWER_TIMEOUT_SECONDS)):
                 return await response
         except TimeoutError:
             raise RequestTimeout(
@@ -201,6 +202,13 @@ class NodeHandle:
             return float(process_ns - host_ns) / 1e9
         return float(process_ns - (before_ns + after_ns) // 2) / 1e9
 
+    async def measure_host_clock_error_ns(self) -> int:
+        """Return how far the host's wall clock is ahead of ours, or 0 if they agree within the round trip."""
+        before_ns = time.time_ns()
+        host_ns: int = await self._channel.send_request_for_result({"op": "host time"})
+        after_ns = time.time_ns()
+        return 0 if before_ns <= host_ns <= after_ns else host_ns - (before_ns + after_ns) // 2
+
     async def is_paused(self) -> bool | None:
         """Return whether the node's process is stopped, or None if it is not running or that is unknown."""
         if self._main is None:
@@ -242,7 +250,7 @@ class NodeHandle:
         if self._main is not None:
             ended = self._running[self._main]
             await self.request({"op": "terminate", "id": self._main})
-            await asyncio.wait([ended], timeout=timeout)
+            await asyncio.wait([ended], timeout=stretch(timeout))
         await self.request({"op": "kill"})
 
     async def run(
@@ -261,7 +269,7 @@ class NodeHandle:
             finally:
                 os.close(stdout_write)
                 os.close(stderr_write)
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(stretch(timeout)):
                 stdout, stderr = await asyncio.gather(*map(_read_to_end, outputs))
                 status = await ended
         except SetupError:

@@ -29,6 +29,7 @@ from splitbrain.harness.worlds import (
     SetupError,
     Shape,
     Skew,
+    fast_loop,
     make_unsupported_error,
     shapes,
 )
@@ -152,7 +153,7 @@ class Ssh(metaclass=KeepsOldNames):
         yield from leftovers.clean(None if reported is None else hosts.read(reported), self.tell)
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        return asyncio.run(main)
+        return fast_loop.run(main)
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> SshCluster:
         """Create a cluster on the first `len(nodes)` hosts."""
@@ -598,7 +599,7 @@ class SshCluster(DiskFaultCluster):
 
         async def shape_outgoing_links(node: str) -> None:
             shapes: dict[Shape, list[Sequence[str]]] = {}
-            for (sender, receiver), shape in links.items():
+            for (sender, receiver), shape in self._to_real_time(links).items():
                 if sender == node:
                     shapes.setdefault(shape, []).append(sorted(self._list_all_addresses(receiver)))
             items = [(asdict(shape), receivers) for shape, receivers in shapes.items()]

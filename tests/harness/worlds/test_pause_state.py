@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,8 +13,8 @@ from splitbrain.harness.worlds.node import init
 @pytest.mark.parametrize(("states", "is_paused"), [("TT", True), ("TR", True), ("SR", False), ("D", None)])
 def test_a_thread_that_has_just_left_a_flush_does_not_hide_a_pause(monkeypatch, states, is_paused):
     monkeypatch.setattr(init, "_list_threads", lambda: [(str(os.getpid()), "", state) for state in states])
-    node = SimpleNamespace(next_tick_ms=None, _clock=None)
-    assert init._InitProcess._is_paused(node, os.getpid()) is is_paused
+    node = init._InitProcess(control=None, spawn_as=None, faults=None)
+    assert node._is_paused(os.getpid()) is is_paused
 
 
 def test_a_signal_that_no_thread_has_received_is_pending():
