@@ -254,7 +254,7 @@ def test_zoomed_out_bars_are_merged_and_zoomed_in_each_operation_is_itself(
 
 def test_evidence_leads_to_its_place_in_the_timeline(chromium: Any, small: Path) -> None:
     screenshot.open_page(chromium, small)
-    chromium.execute_script("document.querySelector('.jump').click()")
+    chromium.execute_script("document.querySelector('.evidence .jump').click()")
     settled(chromium)
     start, end = chromium.execute_script("return [report.span.start, report.span.end]")
     assert 8 < start < 9.1
