@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from benchmarks.known_bugs import __main__ as command
-from benchmarks.known_bugs import confirmation, hunts, results
+from benchmarks.known_bugs import confirmation, hunts, results, shrinking
 from benchmarks.known_bugs.releases import InstallError, Release, _run
 from benchmarks.known_bugs.rows import ROWS, Row
 from splitbrain.harness import registry
@@ -125,3 +125,24 @@ def test_a_repeat_uses_the_names_of_settings_that_its_release_accepts(monkeypatc
     hunt = hunts.Hunt(Release("etcd", "3.5.15"), tmp_path, "1h")
     options = ["--setting=experimental-backend-bbolt-freelist-type=map", "--setting=pre-vote=true"]
     assert hunt._rename_settings(options) == ["--setting=backend-bbolt-freelist-type=map", options[1]]
+
+
+def test_shrinking_keeps_the_symptom_of_the_row_and_not_the_first_of_the_run():
+    evidence = [Evidence(kind=kind, summary="", details={"kind": kind}) for kind in ("lost", "stale")]
+    both = outcome("invalid")
+    both.verdicts[0].evidence = evidence
+    assert shrinking.name_symptom(replace(ROW, symptom="set-full/stale"), both) == "Stale reads"
+    with pytest.raises(hunts.HuntError, match="does not have"):
+        shrinking.name_symptom(replace(ROW, symptom="replicas/"), both)
+
+
+def test_the_table_counts_the_short_scripts_that_failed_in_nine_replays(tmp_path):
+    figures = [("kill", 5, 9), ("kill", 6, 10), ("kill", 1, 8), ("", 0, 0)]
+    for row, (script, faults, failures) in zip(ROWS, figures, strict=False):
+        shrunk = results.Shrunk(
+            seconds=90, script=script, faults=faults, replays=results.Repeats(10, failures)
+        )
+        results.save(tmp_path, row, results.Result(shrunk=shrunk))
+    table = list(results.format_shrinking_table(tmp_path, ROWS))
+    assert table[-1].endswith(": 1 of 4.")
+    assert "| 9 of 10 |" in table[3] and "no script" in table[6]

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks import known_bugs
-from benchmarks.known_bugs import baseline, results
+from benchmarks.known_bugs import baseline, results, shrinking
 from benchmarks.known_bugs.confirmation import confirm
 from benchmarks.known_bugs.hunts import Hunt, HuntError
 from benchmarks.known_bugs.releases import InstallError, Release
@@ -58,6 +58,22 @@ def _decide(row: Row, result: results.Result, root: Path) -> None:
         result.status = "missed" if len(result.rejected) >= _REJECTIONS_MAX else "pending"
 
 
+def shrink_row(row: Row, root: Path, options: Sequence[str], *, again: bool) -> None:
+    """Shrink and replay the row's failing trial, if it has one. Raises InstallError and HuntError."""
+    result = results.load(root, row)
+    if result.failure is None:
+        print(f"row {row.number}: no failing trial to shrink", flush=True)
+    elif again or result.shrunk is None or result.shrunk.replays.runs < shrinking.REPLAYS:
+
+        def save(shrunk: results.Shrunk) -> None:
+            result.shrunk = shrunk
+            results.save(root, row, result)
+
+        row.affected.install()
+        directory = root / "shrunk" / f"{row.number:02}"
+        shrinking.shrink_and_replay(row, Path(result.failure.run), directory, options, save)
+
+
 def hunt_newest(systems: Sequence[str], root: Path) -> int:
     """Hunt on the newest version of these systems, or of all. Return the highest exit code."""
     codes = [0]
@@ -83,6 +99,14 @@ def _parse() -> argparse.Namespace:
     mode.add_argument("--table", action="store_true", help="print the saved results, and run nothing")
     mode.add_argument("--newest", nargs="*", choices=[one.system for one in NEWEST], metavar="SYSTEM")
     mode.add_argument("--baseline", type=shlex.split, metavar="COMMAND", help="an older `splitbrain`")
+    mode.add_argument(
+        "--shrink",
+        type=shlex.split,
+        nargs="?",
+        const=[],
+        metavar="OPTIONS",
+        help="shrink the found rows, with further options of `splitbrain shrink`: --shrink='--jobs=6'",
+    )
     options = parser.parse_args()
     if unknown := set(options.rows) - {row.number for row in ROWS}:
         parser.error(f"there is no row {min(unknown)}; the rows are 1 to {len(ROWS)}")
@@ -109,13 +133,16 @@ def main() -> int:
             if options.baseline:
                 release.install()
                 baseline.measure(options.baseline, group, 60 * BUDGET_MINUTES)
+            elif options.shrink is not None:
+                for row in group:
+                    shrink_row(row, root, options.shrink, again=bool(options.rows))
             else:
                 measure(group, root)
         except (InstallError, HuntError) as error:
             print(f"{release}: {error}", file=sys.stderr)
             has_errors = True
     if not options.baseline:
-        print(*results.format_table(root, rows), sep="\n")
+        print(*results.format_table(root, rows), *results.format_shrinking_table(root, rows), sep="\n")
     return has_errors
 
 

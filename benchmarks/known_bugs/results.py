@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from statistics import median
 from typing import Literal
 
 import msgspec
@@ -38,6 +39,24 @@ class Failure(msgspec.Struct, kw_only=True):
     fixed: Repeats = msgspec.field(default_factory=Repeats)
 
 
+class Shrunk(msgspec.Struct, kw_only=True):
+    """The script that a row's failing trial was shrunk to."""
+
+    seconds: float
+    script: str = ""
+    """The script as `splitbrain shrink` prints it; "" if the failure did not return."""
+    faults: int = 0
+    nodes: int = 0
+    replays: Repeats = msgspec.field(default_factory=Repeats)
+    """Every replay counts, also one without a verdict."""
+    replay_seconds: list[float] = []
+
+    @property
+    def is_on_target(self) -> bool:
+        """Whether the script has at most five faults, and has failed in nine of ten replays."""
+        return self.faults <= 5 and self.replays.failures >= 9
+
+
 class Result(msgspec.Struct, kw_only=True):
     """What the benchmark knows about one row."""
 
@@ -47,6 +66,7 @@ class Result(msgspec.Struct, kw_only=True):
     """The failures that the fixed version shows too, or could not run."""
     hunt: str = ""
     """The headline of the hunt's result."""
+    shrunk: Shrunk | None = None
 
 
 def load(root: Path, row: Row) -> Result:
@@ -79,6 +99,24 @@ def format_table(root: Path, rows: Sequence[Row]) -> Iterator[str]:
         yield f"| {' | '.join(cells)} |"
     yield ""
     yield f"Found: {sum(result.status == 'found' for result in results)} of {len(rows)}."
+
+
+def format_shrinking_table(root: Path, rows: Sequence[Row]) -> Iterator[str]:
+    """Yield the lines of a Markdown table of the rows that were shrunk, if there are any."""
+    shrunk = {row: one for row in rows if (one := load(root, row).shrunk) is not None}
+    if not shrunk:
+        return
+    yield ""
+    yield "| | version | shrunk in | faults | nodes | replays that failed | median replay |"
+    yield "|--:|---|--:|--:|--:|--:|--:|"
+    for row, one in shrunk.items():
+        cells = [row.number, row.affected, format_duration(one.seconds), "no script", "", "", ""]
+        if one.script:
+            cells[3:] = one.faults, one.nodes, one.replays, format_duration(median(one.replay_seconds or [0]))
+        yield f"| {' | '.join(map(str, cells))} |"
+    yield ""
+    count = sum(one.is_on_target for one in shrunk.values())
+    yield f"At most five faults that fail in nine of ten replays: {count} of {len(shrunk)}."
 
 
 _WORDS = {"pending": "not run", "unconfirmed": "not confirmed", "found": "**yes**", "missed": "no"}

@@ -7,7 +7,7 @@
                      [--field=FIELD=NAME] [--limit=NAME=VALUE] RUN|STORE|FILE|REPORT...
     splitbrain sweep --seeds=A:B [--workload=a,b] [--nemesis=swarm] [...]
     splitbrain replay [--world=sim|netns] SCENARIO
-    splitbrain shrink SCENARIO|SEED [...]
+    splitbrain shrink RUN|SCENARIO|SEED [...]
     splitbrain export RUN|FILE HISTORY.edn|HISTORY.json
     splitbrain bugs [SYSTEM]
     splitbrain hosts HOSTS

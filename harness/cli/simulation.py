@@ -74,7 +74,8 @@ def add_simulation_commands(commands: Any) -> None:
         "replay",
         help="run a scenario again, and write its report",
         description="Repeat the operations and faults of a scenario, and store the run with its report. Only "
-        "the simulator repeats a run exactly.",
+        "the simulator repeats a run exactly. A fault script from `splitbrain shrink` is repeated until its "
+        "failure returns, for up to a minute.",
     )
     replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
     replay.add_argument(
@@ -87,27 +88,46 @@ def add_simulation_commands(commands: Any) -> None:
         metavar="DIR",
         help="the directory of results (default: store)",
     )
+    replay.add_argument("--budget", metavar="TIME", help="how long to repeat a fault script (default: 1min)")
     add_limit_option(replay.add_argument)
     add_trust_option(replay, partial(_run_with_scenario_import_path, _run_replay), _TRUST)
 
     shrink = commands.add_parser(
         "shrink",
-        help="shrink a failing scenario, and print it as a test",
-        description="Search for the smallest scenario that fails for the same reason, and save it. A "
-        "simulated scenario is also printed as a pytest test.",
+        help="shrink a failed run or scenario, and print it as a test",
+        description="Search for the smallest scenario that fails for the same reason, and save it with a "
+        "pytest test. A run on real processes becomes a short script of faults that fails as often as "
+        "possible.",
     )
-    shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
+    shrink.add_argument(
+        "scenario", metavar="RUN|SCENARIO|SEED", help="a run's directory, a scenario's JSON file, or a seed"
+    )
     shrink.add_argument(
         "--runs",
         type=parse_count,
         metavar="N",
-        help="the maximum number of runs (default: 1500; 80 with real processes)",
+        help="the maximum number of runs (default: 1500 in the simulator; 80 with --operations)",
     )
     shrink.add_argument(
         "--out",
         type=Path,
         metavar="FILE",
         help="the file for the shrunk scenario (default: the input's name with .small.json)",
+    )
+    of_real = shrink.add_argument_group("only for real processes")
+    of_real.add_argument("--budget", metavar="TIME", help="how long to search (default: 10min)")
+    of_real.add_argument(
+        "--jobs", type=parse_count, metavar="N", help="trials at a time (default: two per core)"
+    )
+    of_real.add_argument(
+        "--symptom",
+        metavar="TEXT",
+        help="a part of the name of the failure to keep (default: the run's first)",
+    )
+    of_real.add_argument(
+        "--operations",
+        action="store_true",
+        help="keep single client operations instead of the workload, for a failure that needs no race",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
     add_options(of_seed.add_argument, "shrink", store=_ExplicitOptionAction)
@@ -264,6 +284,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
 
 def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
+    from splitbrain.harness.cli import scripts
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.simulation import formatting
     from splitbrain.harness.simulation.replay import replay
@@ -277,12 +298,16 @@ def _run_replay(options: argparse.Namespace) -> int:
         if not options.trust:
             check_trust(scenario, options.scenario, options.world)
         world = options.world or scenario.world
+        if scenario.script is not None:
+            return scripts.replay_script(options, scenario, world)
+        if options.budget is not None:
+            raise WrongOption("--budget: it applies only to a fault script; this scenario is run once")
         scenario.build_test(world)  # report an invalid scenario before printing anything
-        _print_lines(formatting.format_timeline(scenario))
+        _print_lines(formatting.format_timeline(scenario, brief=True))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
     except (BrokenScenario, TrustRequired) as error:
         return _report_error(f"splitbrain replay: {error}", BROKEN_INPUT)
-    except (registry.UnknownName, NemesisError, StoreError, UnwritableHistory, OSError) as error:
+    except (WrongOption, registry.UnknownName, NemesisError, StoreError, UnwritableHistory, OSError) as error:
         return _report_error(f"splitbrain replay: {_describe_error(error)}", USAGE_ERROR)
     except asyncio.CancelledError:  # before the first operation, or by a second Ctrl-C
         return _report_error("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
@@ -297,6 +322,36 @@ def _run_replay(options: argparse.Namespace) -> int:
 
 
 def _run_shrink(options: argparse.Namespace) -> int:
+    """Shrink a real run to a fault script, and anything else operation by operation."""
+    from splitbrain.harness.cli import scripts
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.simulation.scenario import BrokenScenario
+    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.trust import TrustRequired
+    from splitbrain.nemesis import NemesisError
+
+    path = Path(options.scenario)
+    try:
+        is_seed = options.scenario.isdecimal()
+        if not is_seed and (given := [*options.given, *list_non_default_arguments(options, "shrink")]):
+            raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
+        source = None if is_seed or options.operations else scripts.find_script_source(path)
+        if source is None:
+            for name in ("budget", "jobs", "symptom"):
+                if getattr(options, name) is not None:
+                    raise WrongOption(
+                        f"--{name}: it applies only to a real run or a fault script; use --runs"
+                    )
+        else:
+            return scripts.shrink_to_script(options, source)
+    except (BrokenScenario, StoreError, TrustRequired) as error:
+        return _report_error(f"splitbrain shrink: {error}", BROKEN_INPUT)
+    except (WrongOption, UnknownName, NemesisError, OSError) as error:
+        return _report_error(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
+    return _shrink_operations(options, path / "scenario.json" if path.is_dir() and not is_seed else path)
+
+
+def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation import formatting
     from splitbrain.harness.simulation.names import make_file_stem
@@ -326,13 +381,14 @@ def _run_shrink(options: argparse.Namespace) -> int:
     def format_follow_up_command(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
         flag = ["--trust"] if options.trust else suggest_trust_flag(out, small or scenario)
+        flag += ["--operations"] * (options.operations and name == "shrink")
         return shlex.join([*search_path.build_pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
     def report_run_limit(runs: int) -> None:
         command = make_printable(format_follow_up_command("shrink"))
         sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {command}")
 
-    path, record, interrupted = Path(options.scenario), None, False
+    record, interrupted = None, False
     try:
         if options.scenario.isdecimal():
             plan = _build_sweep_plan(options)
@@ -340,10 +396,10 @@ def _run_shrink(options: argparse.Namespace) -> int:
                 return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.build_test_record(plan.workloads[0], int(options.scenario))
             path = Path(f"{make_file_stem(plan.workloads[0])}-{options.scenario}.json")
-        elif given := [*options.given, *list_non_default_arguments(options, "shrink")]:
-            raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
             scenario = read(path)
+            if scenario.script is not None:
+                raise WrongOption(f"--operations: {path} is a fault script, which has none")
             if not options.trust:
                 check_trust(scenario, path)
     except (BrokenScenario, TrustRequired) as error:

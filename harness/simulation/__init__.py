@@ -7,7 +7,17 @@ replay      runs a scenario in any world, and stores the run
 shrink      minimizes a failing scenario
 seeds       simulates one seed of a sweep
 sweep       simulates many seeds on all cores, or on a cluster with `dask`
-keep        stores a run of a sweep
-words       formats a scenario as a timeline, or as a pytest test
+pool        starts the worker processes
+stored_run  stores a run of a sweep
+formatting  formats a scenario as a timeline, or as a pytest test
 strategies  provides Hypothesis strategies for scenarios and histories
+
+A real run does not repeat its timing, so it is shrunk to a script of faults instead:
+
+fault_script       describes a script
+candidates         proposes scripts
+search             decides which script to try next, and which is the best
+script_formatting  formats a script as text, or as a pytest test
+
+`harness.hunt` reads the first script from the run, and runs scripts.
 """

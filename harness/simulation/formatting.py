@@ -13,12 +13,15 @@ from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.terminal import make_printable
 
+_BRIEF_LINES_MAX = 50
+_BRIEF_FAULTS = 10
 
-def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> str:
+
+def format_timeline(scenario: Scenario, played: SimulatedRun | None = None, *, brief: bool = False) -> str:
     """Format the scenario as text, with one line for each operation or fault, in order of time.
 
     The text ends with the failure that the scenario records. If `played`, a run of the scenario, is given,
-    its summary and evidence are appended.
+    its summary and evidence are appended. If `brief`, a long scenario is cut to its first faults.
     """
     lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.describe_size()}"]
     if scenario.bug:
@@ -28,8 +31,13 @@ def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> s
     events: list[tuple[float, str]] = []
     events += [(one.at, _format_operation(scenario, one)) for one in scenario.operations]
     events += [(one.at, _format_fault(one)) for one in scenario.faults]
+    hidden = len(events) + len(scenario.departures) if brief else 0
+    if is_cut := hidden > _BRIEF_LINES_MAX:
+        events = events[len(scenario.operations) :][:_BRIEF_FAULTS]
     lines += [f"{at:10.3f} s  {text}" for at, text in sorted(events, key=lambda event: event[0])]
-    for departed in scenario.departures:
+    if is_cut:
+        lines.append(f"{'':12}  and {hidden - len(events):,} more steps, which the file lists")
+    for departed in () if is_cut else scenario.departures:
         late = f" by {departed.delay_ms:g} ms" if departed.delay_ms else ""
         lines.append(f"            {departed.place} {departed.number}: {departed.kind}{late}")
     if scenario.left_out:
@@ -63,10 +71,11 @@ def _format_operation(scenario: Scenario, one: Invocation) -> str:
 
 
 def _format_fault(fault: Fault) -> str:
-    return f"{fault.f.replace('-', ' ', 1)} {_format_fault_value(fault.value)}".rstrip()
+    return f"{fault.f.replace('-', ' ', 1)} {format_fault_value(fault.value)}".rstrip()
 
 
-def _format_fault_value(value: Any) -> str:
+def format_fault_value(value: Any) -> str:
+    """Format the nodes, links and other fields of a fault's value."""
     if not isinstance(value, Mapping):
         return "" if value is None else str(value)
     parts = []
@@ -106,7 +115,7 @@ def _are_all_lists_of_length(values: Any, length: int) -> bool:
 
 def format_as_pytest_test(scenario: Scenario) -> str:
     """Return the source of a pytest test that fails until the scenario's bug is fixed."""
-    name = _to_python_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
+    name = to_python_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []
     defaults = Scenario(workload="", time_limit=0.0)
     for name_of_field, value in msgspec.to_builtins(scenario).items():
@@ -130,7 +139,7 @@ def format_as_pytest_test(scenario: Scenario) -> str:
     )
 
 
-def _to_python_identifier(text: str) -> str:
+def to_python_identifier(text: str) -> str:
     """Convert the text to lowercase words joined by underscores, for use at the end of a Python identifier.
 
     Characters that an identifier cannot contain, such as "²", are treated as spaces.

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter
 from pathlib import Path
@@ -40,6 +40,7 @@ from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.run.checking import is_unknown_due_to_unresponsive_nodes, judge
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
+from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep, find_invalid_roles
 from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
@@ -55,8 +56,9 @@ from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import EventFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 
-VERSION = 2
-"""Version 2 added `healed`, `rejoined` and `lookups`. Their defaults give a file of version 1 its meaning."""
+VERSION = 3
+"""Version 2 added `healed`, `rejoined` and `lookups`, and version 3 added `script`. Their defaults give an
+older file its meaning."""
 
 MILLISECOND_NS = 1_000_000
 
@@ -137,17 +139,27 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     faults: list[Fault] = msgspec.field(default_factory=list)
     departures: list[Departed] = msgspec.field(default_factory=list)
     lookups: list[Lookup] = msgspec.field(default_factory=list)
+    script: FaultScript | None = None
+    """The faults to repeat while the workload generates operations at `rate`. It replaces all the lists."""
 
     @property
     def nemesis(self) -> str:
         """The kinds of fault in the scenario, as a value for `--nemesis`."""
         kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
+        kinds |= {parse_fault_name(step.f) for step in self.script.steps} if self.script else set()
         return ",".join(sorted(kinds)) or "none"
+
+    @property
+    def real_seconds(self) -> float:
+        """How long the main phase takes on real processes."""
+        return self.time_limit / self.speed
 
     def describe_size(self) -> str:
         """Describe the scenario's size, as in "3 nodes, 2 operations, 1 fault, 0 departures"."""
         parts = [(self.nodes, "node"), (len(self.operations), "operation"), (len(self.faults), "fault")]
         parts.append((len(self.departures), "departure"))
+        if self.script is not None:
+            parts = [(self.nodes, "node"), (len(self.script.faults), "fault")]
         return ", ".join(f"{count} {what}{'s' * (count != 1)}" for count, what in parts)
 
     def build_test_record(self, world: str) -> TestRecord:
@@ -173,6 +185,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def build_test(self, world: str = "sim") -> Test:
         """Build the test that replays this scenario. Raises `registry.UnknownName` or
         `nemesis.NemesisError`."""
+        if self.script is not None:
+            raise ValueError("a scenario with a script is run by splitbrain.harness.hunt.script_runs")
         test = build_test(self.build_test_record(world))
         # An edited file may be out of order, and a generator waits for its first entry.
         operations = tuple(sorted(self.operations, key=attrgetter("at")))
@@ -220,7 +234,6 @@ def read(path: Path) -> Scenario:
         json_text.check_limits(path, data)
         _check_version(path, data)
         scenario = msgspec.json.decode(data, type=Scenario)
-        _check_limits(path, scenario)
     except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise BrokenScenario(str(error)) from error
     except msgspec.MsgspecError as error:
@@ -229,9 +242,18 @@ def read(path: Path) -> Scenario:
             raise BrokenScenario(f"{path}: {error}") from error
         line = data.count(b"\n", 0, int(offset[1])) + 1
         raise BrokenScenario(f"{path}:{line}: {str(error).removesuffix(offset[0])}") from error
+    validate(scenario, path)
+    return scenario
+
+
+def validate(scenario: Scenario, path: Path) -> None:
+    """Raise BrokenScenario if the scenario from `path` exceeds a limit or has an invalid value."""
+    try:
+        _check_limits(path, scenario)
+    except (limits.LimitExceeded, limits.InvalidSetting) as error:
+        raise BrokenScenario(str(error)) from error
     for wrong in _find_invalid_values(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
-    return scenario
 
 
 class _VersionHeader(msgspec.Struct):
@@ -262,6 +284,8 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
     for name in ("operations", "faults", "lookups"):
         seconds[name] = max((one.at for one in getattr(scenario, name)), default=0)
     seconds["departures"] = max((one.delay_ms for one in scenario.departures), default=0) / 1000
+    steps = scenario.script.steps if scenario.script else ()
+    seconds["script"] = max((max(step.after, step.delay, step.jitter) for step in steps), default=0)
     seconds["wan_latency"] = abs(scenario.wan_latency) / 1000
     for name, time in seconds.items():
         limits.SCENARIO_TIME.check(math.ceil(time), f"{path}: {name}")
@@ -290,10 +314,9 @@ def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
         if not 0 <= invocation.thread < scenario.concurrency:
             yield f"operation {number}: thread {invocation.thread} of {scenario.concurrency}"
     for number, fault in enumerate(scenario.faults):
-        if fault.f not in fault_values.FAULTS:
-            yield f"fault {number}: no {fault.f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
-        elif why := fault_values.validate_fault_value(fault.f, fault.value, nodes):
-            yield f"fault {number}, {fault.f}: {why}"
+        yield from _find_invalid_fault(f"fault {number}", fault.f, fault.value, nodes)
+    if scenario.script is not None:
+        yield from _find_invalid_script(scenario, scenario.script, nodes)
     for number, departed in enumerate(scenario.departures):
         place = _PLACE.fullmatch(departed.place)
         if place is None or not {name for name in place.groups() if name} <= {*nodes}:
@@ -309,6 +332,26 @@ def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
             yield f"left_out: there is no node {name}"
 
 
+def _find_invalid_fault(place: str, f: str, value: Any, nodes: Sequence[str]) -> Iterator[str]:
+    if f not in fault_values.FAULTS:
+        yield f"{place}: no {f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
+    elif why := fault_values.validate_fault_value(f, value, nodes):
+        yield f"{place}, {f}: {why}"
+
+
+def _find_invalid_script(scenario: Scenario, script: FaultScript, nodes: Sequence[str]) -> Iterator[str]:
+    for name in ("operations", "faults", "departures", "lookups", "left_out", "moment"):
+        if getattr(scenario, name):
+            yield f"{name}: a scenario with a script cannot have it; remove one of the two"
+    if scenario.world == Sim.name:
+        yield "world: a script is for real processes, such as those of netns"
+    if script.steps and not any(step.after for step in script.steps):
+        yield "script: its steps repeat, so one of them must have an `after` of more than 0"
+    for number, step in enumerate(script.steps, 1):
+        yield from _find_invalid_fault(f"step {number}", step.f, step.value, nodes)
+        yield from (f"step {number}, {step.f}: {why}" for why in find_invalid_roles(step, nodes))
+
+
 def encode(scenario: Scenario) -> bytes:
     """Encode the scenario as JSON with one operation, fault or departure per line, so that diffs are
     small."""
@@ -318,8 +361,11 @@ def encode(scenario: Scenario) -> bytes:
         if name in ("operations", "faults", "departures", "lookups") and value:
             items = ",\n    ".join(msgspec.json.encode(item).decode() for item in value)
             lines.append(f'  "{name}": [\n    {items}\n  ]')
-        else:
+        elif name != "script":
             lines.append(f'  "{name}": {msgspec.json.encode(value).decode()}')
+        elif value is not None:
+            steps = ",".join(f"\n    {msgspec.json.encode(step).decode()}" for step in value.pop("steps"))
+            lines.append(f'  "{name}": {msgspec.json.encode(value).decode()[:-1]},"steps":[{steps}\n  ]}}')
     return ("{\n" + ",\n".join(lines) + "\n}\n").encode()
 
 
@@ -336,7 +382,8 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
     """
     trust.check_run_is_allowed(path, scenario, scenario.workload, None if world else scenario.world)
     operations = getattr(registry.create_system(scenario.system), "operations", ())
-    for fault in scenario.faults:
+    faults: list[Fault | ScriptStep] = [*scenario.faults, *(scenario.script.steps if scenario.script else ())]
+    for fault in faults:
         if fault.f == MAINTENANCE.start and operations:
             # The adapter gets this text, and may put it into a command.
             named = fault.value.get("condition") if isinstance(fault.value, dict) else fault.value

@@ -6,14 +6,12 @@ written are each reported with their seed. Ctrl-C ends the sweep and keeps the r
 
 from __future__ import annotations
 
-import multiprocessing
-import os
 import signal
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from concurrent.futures import FIRST_COMPLETED, Future, wait
 from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -22,6 +20,7 @@ from threading import Event
 from types import FrameType
 
 from splitbrain.harness.simulation.names import make_file_stem
+from splitbrain.harness.simulation.pool import start_pool
 from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
@@ -200,7 +199,7 @@ def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) ->
         for workload, seed in work:
             yield run_seed(plan, workload, seed)
         return
-    pool = _start_pool(jobs)
+    pool = start_pool(jobs)
     pending: dict[Future[SeedResult], tuple[str, int]] = {}
     given = 0
     try:
@@ -222,7 +221,7 @@ def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) ->
                 if given < jobs * RUNS_PER_PROCESS:
                     return
                 pool.shutdown()
-                pool, given = _start_pool(jobs), 0
+                pool, given = start_pool(jobs), 0
                 continue
             for future in wait(pending, return_when=FIRST_COMPLETED).done:
                 item = pending.pop(future)
@@ -239,7 +238,7 @@ def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) ->
                 pool.shutdown()
                 for item in suspects:
                     yield _run_in_own_process(plan, *item)
-                pool, given = _start_pool(jobs), 0
+                pool, given = start_pool(jobs), 0
     finally:
         for future in pending:
             future.cancel()
@@ -249,34 +248,12 @@ def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) ->
 def _run_in_own_process(plan: SweepPlan, workload: str, seed: int) -> SeedResult:
     """Run one seed in its own process. If the process dies, return that as the seed's failure."""
     began = time.monotonic()
-    with _start_pool(1) as pool:
+    with start_pool(1) as pool:
         try:
             return pool.submit(run_seed, plan, workload, seed).result()
         except BrokenProcessPool:
             summary = "the process crashed or was killed, and again when the seed ran alone"
             return make_dead_process_result(workload, seed, summary, time.monotonic() - began)
-
-
-def _start_pool(jobs: int) -> ProcessPoolExecutor:
-    return ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _init_worker)
-
-
-def _init_worker() -> None:
-    """Initialize a worker process of the pool."""
-    # The parent handles Ctrl-C. A run in progress installs its own handler, and ends.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
-
-
-def _exit_with_parent() -> None:
-    """Wait for the parent process to die, and then end this worker process.
-
-    The worker would otherwise wait for work forever, because the other workers keep the queue open.
-    """
-    parent = multiprocessing.parent_process()
-    assert parent is not None
-    parent.join()
-    os._exit(1)
 
 
 def parse_seeds(text: str) -> Sequence[int]:

@@ -172,7 +172,7 @@ def interrupt_at(monkeypatch: pytest.MonkeyPatch, phase: str, run: int) -> None:
         if name == phase and seen.count(name) == run:
             signal.raise_signal(signal.SIGINT)
 
-    original = PhaseRecorder.phase
+    original = PhaseRecorder.on_phase
     monkeypatch.setattr(PhaseRecorder, "on_phase", begin)
 
 
@@ -312,10 +312,10 @@ def test_a_majority_recovers_without_the_rest() -> None:
 
 KILLED = """
 import os, signal
-from splitbrain.harness.simulation.sweep import _start_pool
+from splitbrain.harness.simulation.pool import start_pool
 
 if __name__ == "__main__":
-    pool = _start_pool(2)
+    pool = start_pool(2)
     for asked in [pool.submit(os.getpid) for _ in range(4)]:
         asked.result()
     print(*pool._processes, flush=True)

@@ -1,0 +1,274 @@
+"""What `splitbrain shrink` and `splitbrain replay` do on real processes: find a fault script, and repeat it.
+
+The functions raise the errors that `harness.cli.simulation` reports.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shlex
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from itertools import chain
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness import index, registry, store
+from splitbrain.harness.cli._output import print_error, print_line
+from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
+from splitbrain.harness.history import History
+from splitbrain.harness.hunt import script_extraction
+from splitbrain.harness.hunt.script_injection import build_script_test
+from splitbrain.harness.hunt.script_runs import (
+    ParallelTrials,
+    ScriptRun,
+    count_default_jobs,
+    is_injectable,
+    repeat_script,
+)
+from splitbrain.harness.index.hunt import format_duration
+from splitbrain.harness.night.plan import PlanError, parse_duration
+from splitbrain.harness.night.trial import delete_node_data
+from splitbrain.harness.options import SIMULATED_WORLD, WrongOption
+from splitbrain.harness.run.checking import pick_most_severe_outcome, write_results_and_report
+from splitbrain.harness.simulation import candidates, scenario
+from splitbrain.harness.simulation.fault_script import FaultScript
+from splitbrain.harness.simulation.scenario import BrokenScenario, Scenario
+from splitbrain.harness.simulation.script_formatting import format_script, format_script_as_pytest_test
+from splitbrain.harness.simulation.search import (
+    REPLAY_SECONDS,
+    ScriptSearch,
+    Trial,
+    TrialsCannotRun,
+    run_search,
+)
+from splitbrain.harness.store import night, paths
+from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.trust import search_path
+
+BUDGET_SECONDS = 600.0
+NOT_REPRODUCED = store.EXIT_CODES["unknown"]
+"""The exit code of a search in which no trial had the symptom."""
+
+_INTERRUPTED = 130
+_SILENCE_SECONDS_MAX = 15.0
+
+
+def find_script_source(path: Path) -> Path | None:
+    """Return the real run's directory or the fault script that `path` names, or None for another scenario."""
+    directory = path.parent if path.name == "scenario.json" and (path.parent / "test.json").exists() else path
+    if not directory.is_dir():
+        return path if scenario.read(path).script is not None else None
+    if not (directory / "test.json").exists():
+        raise WrongOption(f"{path}: it has no test.json; name the directory of one run, such as store/latest")
+    store.formats.check_directory_formats(directory)
+    return None if store.read_test(directory).world == SIMULATED_WORLD else directory
+
+
+def _parse_budget(options: argparse.Namespace, default: float) -> float:
+    try:
+        return default if options.budget is None else parse_duration(options.budget)
+    except PlanError as error:
+        raise WrongOption(f"--{error}") from error
+
+
+def _require_dependencies(script: Scenario) -> None:
+    world = registry.create_world(script.world)
+    if (missing := find_missing_run_dependency(build_script_test(script), world)) is not None:
+        raise WrongOption(missing)
+
+
+def _print_lines(text: str) -> None:
+    for line in text.split("\n"):
+        print_line(make_printable(line))
+    sys.stdout.flush()
+
+
+def _format_command(name: str, options: argparse.Namespace, file: Path, *flags: str) -> list[str]:
+    trusted = ["--trust"] if options.trust else []
+    return [*search_path.build_pythonpath_prefix(file), "splitbrain", name, *trusted, *flags, str(file)]
+
+
+# --- splitbrain shrink --------------------------------------------------------------------------------------
+
+
+def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
+    """Search for a script with the failure of `source`, a run or a script, and return the exit code."""
+    budget = _parse_budget(options, BUDGET_SECONDS)
+    first = _read_run(options, source) if source.is_dir() else _read_script(options, source)
+    out = options.out or (
+        source.resolve() / night.SMALL if source.is_dir() else source.with_suffix(".small.json")
+    )
+    if not out.parent.is_dir():
+        raise WrongOption(f"{out}: there is no directory {out.parent}")
+    search, jobs = ScriptSearch(first, is_injectable), options.jobs or count_default_jobs()
+    progress, code = _SearchProgress(search, out), 0
+    symptom = candidates.get_script(first[0]).symptom
+    try:
+        with closing(ParallelTrials(jobs, out.parent)) as runner:
+            _print_progress(f"Shrinking for up to {format_duration(budget)}, {jobs} at a time: {symptom}")
+            _print_progress(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
+            run_search(search, runner, budget, progress.report_trials, options.runs)
+    except TrialsCannotRun as error:
+        print_error(make_printable(f"splitbrain shrink: {error}"))
+        return store.EXIT_CODES["setup failed"]
+    except KeyboardInterrupt:
+        code = _INTERRUPTED
+    for other, count in Counter(trial.other for trial in search.trials if trial.other).most_common(3):
+        _print_lines(f"note: {count} of {len(search.trials)} trials showed instead: {other}")
+    if search.best is None:
+        why = "stopped by Ctrl-C" if code else "it is fixed, or rare: try a larger --budget"
+        print_error(f"splitbrain shrink: the failure did not return in {len(search.trials)} trials; {why}")
+        return code or NOT_REPRODUCED
+    _print_lines(format_script(search.best.measured))
+    _save_script(search.best.measured, out)
+    _print_lines(f"script: {out}\ntest: {_get_test_path(out)}")
+    _print_lines(f"for its report: {shlex.join(_format_command('replay', options, out))}")
+    if code or not search.is_reliable():
+        why = "stopped by Ctrl-C" if code else "a replay may miss the failure"
+        _print_lines(f"{why}; to go on: {shlex.join(_format_command('shrink', options, out))}")
+    return code
+
+
+def _read_script(options: argparse.Namespace, path: Path) -> list[Scenario]:
+    """Return the first candidates for the script in `path`: itself, and its variants."""
+    script = scenario.read(path)
+    if not options.trust:
+        scenario.check_trust(script, path)
+    recorded = candidates.get_script(script)
+    _choose_symptom(options.symptom, [recorded.symptom], path)
+    script = msgspec.structs.replace(script, script=FaultScript(recorded.symptom, recorded.steps))
+    _require_dependencies(script)
+    return [script, *chain.from_iterable(candidates.list_variants(script).values())]
+
+
+def _read_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
+    """Return the first candidates for the run in `directory`."""
+    record, results = store.read_test(directory), store.read_results(directory)
+    symptoms = script_extraction.list_symptoms(results)
+    if not symptoms:
+        raise WrongOption(f"{directory}: the run is {results.outcome}, so there is nothing to shrink")
+    if record.hosts or record.containers or record.image:
+        raise WrongOption(
+            f"{directory}: a script cannot name hosts, containers or an image; repeat the run in netns"
+        )
+    symptom = _choose_symptom(options.symptom, symptoms, directory)
+    base = Scenario(
+        **record.get_base_fields() | {"moment": ""},
+        world=record.world,
+        workload=record.workload,
+        nodes=len(record.nodes),
+        rate=record.rate,
+        time_limit=record.time_limit,
+        entropy=record.seed,
+        safety_only=record.judging is not None and record.judging.safety_only,
+        script=FaultScript(symptom),
+    )
+    history = History.read(paths.require_safe_path(directory / "history.jsonl"))
+    try:
+        recorded = script_extraction.extract_steps(history, record.moment)
+    except (TypeError, ValueError, KeyError, AttributeError) as error:
+        raise BrokenScenario(
+            f"{directory / 'history.jsonl'}: a fault has an unknown form ({error})"
+        ) from error
+    whole = msgspec.structs.replace(base, script=FaultScript(symptom, [one.step for one in recorded]))
+    scenario.validate(whole, directory)
+    if not options.trust:
+        scenario.check_trust(whole, directory / "test.json")
+    _require_dependencies(whole)
+    return candidates.list_first_candidates(
+        base, recorded, script_extraction.find_first_anomaly(history, results, symptom)
+    )
+
+
+def _choose_symptom(part: str | None, symptoms: Sequence[str], source: Path) -> str:
+    for symptom in sorted(symptoms, key=lambda one: one != part):
+        if (part or "").lower() in symptom.lower():
+            return symptom
+    raise WrongOption(f"--symptom={part}: {source} has only: {'; '.join(symptoms)}")
+
+
+def _get_test_path(out: Path) -> Path:
+    return out.with_name(
+        night.TEST if out.name == night.SMALL else "test_" + re.sub(r"\W", "_", out.stem) + ".py"
+    )
+
+
+def _save_script(script: Scenario, out: Path) -> None:
+    scenario.write(script, out)
+    paths.write_atomically(_get_test_path(out), format_script_as_pytest_test(script).encode())
+
+
+def _print_progress(line: str) -> None:
+    print_error(make_printable(line))
+
+
+class _SearchProgress:
+    """Prints a line whenever the best script or its counts change, and saves that script."""
+
+    def __init__(self, search: ScriptSearch, out: Path) -> None:
+        self._search = search
+        self._out = out
+        self._began = self._printed = time.monotonic()
+        self._saved: Scenario | None = None
+
+    def report_trials(self, ended: Sequence[Trial]) -> None:
+        best = None if self._search.best is None else self._search.best.measured
+        if best == self._saved and time.monotonic() - self._printed < _SILENCE_SECONDS_MAX:
+            return
+        state = "no failure yet"
+        if best is not None:
+            with suppress(OSError):  # reported at the end
+                _save_script(best, self._out)
+            script = candidates.get_script(best)
+            size = f"{best.describe_size()}, {best.time_limit:g} s at {best.rate:g} Hz"
+            state = f"best: {size}; failed in {script.failures} of {script.runs} runs"
+        self._saved, self._printed = best, time.monotonic()
+        _print_progress(
+            f"{format_duration(self._printed - self._began):>6} {len(self._search.trials):4} trials  {state}"
+        )
+
+
+# --- splitbrain replay --------------------------------------------------------------------------------------
+
+
+def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> int:
+    """Repeat a script until its failure returns or the time is up, and return the exit code."""
+    if world == SIMULATED_WORLD:
+        raise WrongOption(f"--world={world}: a fault script is for real processes")
+    script, budget = msgspec.structs.replace(script, world=world), _parse_budget(options, REPLAY_SECONDS)
+    _require_dependencies(script)
+    command = _format_command("replay", options, options.scenario.resolve(), f"--world={world}")
+    _print_lines(format_script(script))
+    runs: list[ScriptRun] = []
+    began = time.monotonic()
+    try:
+        for run in repeat_script(script, options.store, budget, command):
+            runs.append(run)
+            if not run.has_symptom:
+                delete_node_data(run.directory)
+            _print_lines(f"run {len(runs)}: {run.results.outcome}" + f": {run.failure}" * bool(run.failure))
+    except MissingDependency as error:
+        raise WrongOption(str(error)) from error
+    except KeyboardInterrupt:
+        print_error("splitbrain replay: stopped by Ctrl-C")
+        return _INTERRUPTED
+    worst = pick_most_severe_outcome(run.results.outcome for run in runs)
+    shown = runs[-1] if runs[-1].has_symptom else next(run for run in runs if run.results.outcome == worst)
+    if shown.results.outcome in store.KEPT:  # a trial that passes has no report yet
+        write_results_and_report(shown.directory, shown.results)
+    index.refresh(options.store, sys.stderr)
+    symptom, seconds = candidates.get_script(script).symptom, time.monotonic() - began
+    if shown.has_symptom:
+        _print_lines(f"the failure returned after {seconds:.0f} s: {symptom}")
+    elif all(run.results.outcome not in store.KEPT | store.FAILED for run in runs):
+        _print_lines(f"no run came to a verdict, so it is unknown whether the failure returns: {symptom}")
+    else:
+        _print_lines(f"the failure did not return in {seconds:.0f} s: {symptom}")
+    _print_lines(f"report: {shown.directory / 'report.html'}")
+    return store.EXIT_CODES[shown.results.outcome]

@@ -1,0 +1,175 @@
+"""Injects the faults of a script (`harness.simulation.fault_script`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.assembly import build_test
+from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
+from splitbrain.harness.generator.core import fill
+from splitbrain.harness.history import NEMESIS, Op
+from splitbrain.harness.simulation.candidates import get_script
+from splitbrain.harness.simulation.fault_script import ScriptStep, rename_nodes
+from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.systems import ask_for_leader
+from splitbrain.harness.test import Environment, Nemesis, Test
+from splitbrain.nemesis import targets
+from splitbrain.nemesis.moments import ELECTION, LOG, EventTriggeredNemesis
+from splitbrain.nemesis.schedule import LEADER
+
+LINE_TIMEOUT_SECONDS = 10.0
+"""How long a step waits for its line in the logs. Then it is done anyway, and the history records that."""
+_WATCH_SECONDS = 1.0
+"""The length of one `await-moment` operation. The run cannot end while one lasts."""
+_LOOKUP_SECONDS = 0.25
+"""How long a fault that spares the leader waits to learn which node that is."""
+
+
+def build_script_test(scenario: Scenario) -> Test:
+    """Build the test that repeats the scenario's script while its workload generates operations.
+
+    Raises `registry.UnknownName`, or NemesisError if the world cannot inject one of the faults.
+    """
+    test, steps = build_test(scenario.build_test_record(scenario.world)), get_script(scenario).steps
+    package = replace(
+        test.nemesis,
+        nemesis=ScriptedNemesis(test.nemesis.nemesis, steps),
+        generator=ScriptSchedule(tuple(steps), nanoseconds(scenario.time_limit)) if steps else None,
+        safety_only=scenario.safety_only,
+        core=None,
+        asked=(),
+        spare={},
+    )
+    return replace(test, nemesis=package)
+
+
+class ScriptSchedule(msgspec.Struct, frozen=True):
+    """A generator that repeats a script's steps. The value of each start is a label such as "step 2"."""
+
+    steps: tuple[ScriptStep, ...]
+    end_ns: int
+    """No round begins after this time. The run itself is longer if faults have waited for elections."""
+    position: int = 0
+    since_ns: int = 0
+    """When the previous step ended."""
+    events_left: int = 0
+    """How many events of the current operation are still to come: its invocation and its completion."""
+    has_moment_come: bool = False
+
+    def op(self, context: Context) -> Step:
+        if self.events_left:
+            return PENDING
+        step = self.steps[self.position]
+        due = self.since_ns + nanoseconds(step.after)
+        if self.position == 0 and due >= self.end_ns:
+            return None
+        is_waiting = (
+            step.moment.startswith(LOG)
+            and not self.has_moment_come
+            and context.time < due + nanoseconds(LINE_TIMEOUT_SECONDS)
+        )
+        label = _format_label(self.position) if is_fault_start(step.f) else None
+        operation = fill(Operation(AWAIT_MOMENT if is_waiting else step.f, label, time=due), context)
+        if not isinstance(operation, Operation):
+            return PENDING
+        return operation, msgspec.structs.replace(self, events_left=2)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if event.process != NEMESIS or not self.events_left:
+            return self
+        if self.events_left == 2:
+            return msgspec.structs.replace(self, events_left=1)
+        if event.f == AWAIT_MOMENT:
+            has_come = isinstance(event.value, Mapping) and event.value["node"] is not None
+            return msgspec.structs.replace(self, events_left=0, has_moment_come=has_come)
+        return ScriptSchedule(self.steps, self.end_ns, (self.position + 1) % len(self.steps), event.time)
+
+
+def _format_label(position: int) -> str:
+    return f"step {position + 1}"
+
+
+class ScriptedNemesis:
+    """A wrapper that performs a script's steps: it waits for their moments, and resolves their node names."""
+
+    def __init__(self, nemesis: Nemesis, steps: Sequence[ScriptStep]) -> None:
+        self.fs = nemesis.fs
+        self._nemesis = nemesis
+        self._steps = {_format_label(position): step for position, step in enumerate(steps)}
+        self._nodes: dict[str, str] = {}
+        """The node that each name stands for. It is always a permutation."""
+        self._watcher: EventTriggeredNemesis | None = None
+        self._logger: str | None = None
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        if operation.value is None:
+            return await self._nemesis.invoke(environment, operation)
+        self._nodes = self._nodes or {node: node for node in environment.cluster.nodes}
+        step = self._steps[operation.value]
+        if operation.f == AWAIT_MOMENT:
+            self._watcher = self._watcher or EventTriggeredNemesis(self._nemesis, step.moment)
+            seen = await self._watcher.invoke(environment, Operation(AWAIT_MOMENT, _WATCH_SECONDS))
+            self._logger = seen["node"]
+            return seen
+        if step.moment == ELECTION:
+            start = _Callback(self.fs, lambda: self._start_fault(environment, step))
+            return await EventTriggeredNemesis(start, ELECTION).invoke(environment, operation)
+        if not step.moment:
+            return await self._start_fault(environment, step)
+        logger, self._logger, self._watcher = self._logger, None, None
+        if logger is not None and step.logger is not None:
+            self._assign_name(step.logger, logger)
+        missed = {"missed": True, "note": f"{step.moment} did not come"} if logger is None else {}
+        return {**await self._start_fault(environment, step), "moment": step.moment, **missed}
+
+    async def _start_fault(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        if step.delay or step.jitter:
+            await asyncio.sleep(step.delay + environment.random.uniform(0.0, step.jitter))
+        note = await self._assign_leader(environment, step) if step.leader else {}
+        waited = loop.time() - began
+        value = rename_nodes(step.value, self._nodes)
+        completion = {**await self._nemesis.invoke(environment, Operation(step.f, value)), **note}
+        if "waited" in completion:  # the time of a long operation's effect
+            completion["waited"] = round(waited + completion["waited"], 9)
+        elif step.moment:
+            completion["waited"] = round(loop.time() - began, 9)
+        return completion
+
+    async def _assign_leader(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
+        """Give the name `step.leader` to the current leader. Return extra fields for the history."""
+        assert step.leader is not None
+        home = environment.options.restrict_to_datacenter_of(step.leader)
+        if step.victims == [step.leader]:
+            node, note = await targets.choose_leader(replace(environment, where=home))
+            self._assign_name(step.leader, node)
+            return {"target": LEADER, **note}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_LOOKUP_SECONDS):
+                leader = await ask_for_leader(environment.system, environment.cluster, home)
+                if leader in environment.cluster.nodes and environment.cluster.running(leader):
+                    self._assign_name(step.leader, leader)
+        return {}
+
+    def _assign_name(self, name: str, node: str) -> None:
+        former = next(other for other, named in self._nodes.items() if named == node)
+        self._nodes[former], self._nodes[name] = self._nodes[name], node
+
+
+@dataclass
+class _Callback:
+    """A nemesis that calls one function, whatever the operation."""
+
+    fs: frozenset[str]
+    call: Callable[[], Awaitable[Any]]
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        return await self.call()

@@ -1,0 +1,183 @@
+"""Runs fault scripts on real processes: repeatedly for a replay, and in parallel for shrinking."""
+
+from __future__ import annotations
+
+import io
+import multiprocessing
+import shutil
+import signal
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from concurrent.futures.process import BrokenProcessPool
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness import registry, store
+from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.execution import execute
+from splitbrain.harness.hunt.script_extraction import list_symptoms
+from splitbrain.harness.hunt.script_injection import build_script_test
+from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.simulation import pool
+from splitbrain.harness.simulation.candidates import get_script
+from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.simulation.search import REPLAY_SECONDS, Trial
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.workers import capacity
+from splitbrain.nemesis import NemesisError
+
+_TRIALS_PER_CORE = 2
+"""A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
+_TRIAL_MEMORY_BYTES = 1 << 30
+
+
+class _NeedsNormalSpeed(Exception):
+    """Stops `execute` from repeating a faster run by itself, because it would draw other faults."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptRun:
+    """One stored run of a fault script."""
+
+    directory: Path
+    results: Results
+    has_symptom: bool
+
+    @property
+    def failure(self) -> str | None:
+        """The run's summary if it has the script's symptom or did not pass otherwise; else None."""
+        return self.results.summary if self.has_symptom or self.results.outcome not in store.KEPT else None
+
+
+def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> ScriptRun:
+    """Run the scenario's script once, as a hunt runs a trial, in the store `root`.
+
+    `command` is recorded as the way to repeat the run. Raises the exceptions of `execute`, and
+    KeyboardInterrupt after Ctrl-C.
+    """
+    record = msgspec.structs.replace(
+        scenario.build_test_record(scenario.world), started=store.format_current_time(), command=list(command)
+    )
+    test, world = build_script_test(scenario), registry.create_world(scenario.world)
+    directories: list[Path] = []
+
+    def refuse_second_run(directory: Path) -> None:
+        directories.append(directory)
+        if len(directories) > 1:
+            raise _NeedsNormalSpeed
+
+    try:
+        directory, results = execute(
+            record,
+            test,
+            world,
+            root,
+            io.StringIO(),
+            began=refuse_second_run,
+            is_trial=True,
+            crowding=CpuLoadMonitor(),
+        )
+    except _NeedsNormalSpeed:
+        shutil.rmtree(directories[-1], ignore_errors=True)
+        return run_script(msgspec.structs.replace(scenario, speed=1), root, command)
+    if any(problem.kind == "interrupted" for problem in results.problems):
+        raise KeyboardInterrupt
+    return ScriptRun(directory, results, get_script(scenario).symptom in list_symptoms(results))
+
+
+def repeat_script(
+    scenario: Scenario, root: Path, seconds: float = REPLAY_SECONDS, command: Sequence[str] = ()
+) -> Iterator[ScriptRun]:
+    """Yield runs of the scenario's script, each on a new cluster, until one has the script's symptom.
+
+    A further run starts only if its main phase fits into `seconds`. See `run_script` for the rest.
+    """
+    deadline = time.monotonic() + seconds
+    while True:
+        yield (run := run_script(scenario, root, command))
+        is_over = time.monotonic() + scenario.real_seconds > deadline
+        if run.has_symptom or run.results.outcome == "setup failed" or is_over:
+            return
+
+
+def is_injectable(scenario: Scenario) -> bool:
+    """Return whether the scenario's world can inject the faults of its script on this machine."""
+    try:
+        build_script_test(scenario)
+    except NemesisError:
+        return False
+    return True
+
+
+def count_default_jobs() -> int:
+    """Return how many trials this machine should run at once."""
+    memory = capacity.read_available_memory_bytes() / _TRIAL_MEMORY_BYTES
+    return max(1, int(min(_TRIALS_PER_CORE * capacity.count_usable_cores(), memory)))
+
+
+class ParallelTrials:
+    """Runs trials in the worker pool, and deletes their files. Implements `search.TrialRunner`."""
+
+    def __init__(self, jobs: int, directory: Path) -> None:
+        """Prepare `jobs` workers. The nodes' disks are kept below `directory`. Raises OSError."""
+        self.slots = jobs
+        self._scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
+        self._aborted, self._abort = multiprocessing.Pipe(duplex=False)
+        self._pool = pool.start_pool(jobs, self._aborted)
+        self._running: dict[Future[Trial], Scenario] = {}
+
+    def now(self) -> float:
+        return time.monotonic()
+
+    def start(self, scenario: Scenario) -> None:
+        arguments = scenario, self._scratch, registry.list_used_search_directories()
+        try:
+            future = self._pool.submit(_run_trial, *arguments)
+        except BrokenProcessPool:
+            self._pool.shutdown()
+            self._pool = pool.start_pool(self.slots, self._aborted)
+            future = self._pool.submit(_run_trial, *arguments)
+        self._running[future] = scenario
+
+    def wait(self, seconds: float) -> list[Trial]:
+        trials = []
+        for future in wait(self._running, seconds, FIRST_COMPLETED).done:
+            scenario = self._running.pop(future)
+            if (error := future.exception()) is None:
+                trials.append(future.result())
+            else:
+                trials.append(Trial(scenario, False, 0.0, describe_exception(error), has_started=False))
+        return trials
+
+    def close(self) -> None:
+        """Abandon the running trials, and wait until their clusters are shut down."""
+        self._abort.close()
+        try:
+            self._pool.shutdown(cancel_futures=True)
+        finally:
+            self._aborted.close()
+            shutil.rmtree(self._scratch, ignore_errors=True)
+
+
+def _run_trial(scenario: Scenario, scratch: Path, module_directories: Sequence[Path]) -> Trial:
+    began, root = time.monotonic(), Path(tempfile.mkdtemp(dir=scratch))
+    try:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        if pool.is_aborted.is_set():
+            raise KeyboardInterrupt
+        with registry.extend_module_search_path(module_directories):
+            run = run_script(scenario, root)
+    finally:
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        shutil.rmtree(root, ignore_errors=True)
+    outcome, seconds = run.results.outcome, time.monotonic() - began
+    if run.has_symptom or outcome in store.KEPT:
+        return Trial(scenario, run.has_symptom, seconds)
+    if outcome == "setup failed":
+        return Trial(scenario, False, seconds, run.results.summary, has_started=False)
+    return Trial(scenario, False, seconds, list_failure_signatures(run.results)[0])

@@ -1,0 +1,313 @@
+"""Proposes the scripts that the search tries: first parts of the failed run, then variants of the best one.
+
+Each list has its most promising candidates first. A variant is either simpler, or may fail more often.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.harness.faults.kinds import KILL, SYSCALL
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.simulation.fault_script import (
+    FaultScript,
+    RecordedStep,
+    ScriptStep,
+    rename_nodes,
+    round_seconds,
+)
+from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.store.spec import generate_node_names
+from splitbrain.harness.worlds.file_calls import ANY_FILE
+
+TRIAL_SECONDS = 12.0
+"""The main phase of a first candidate, unless its faults take longer."""
+_TRIAL_SECONDS_MIN, _TRIAL_SECONDS_MAX = 3.0, 50.0
+_REST_SECONDS_MIN, _REST_SECONDS_MAX = 0.2, 6.0
+"""The bounds of a first candidate's time between two rounds."""
+_WINDOWS = (1, 2, 3, 5)
+"""How many consecutive faults a first candidate has."""
+_TILES_MAX = 6
+_RATE_MAX = 1000.0
+"""One event loop performs and records all operations, and does not get much further."""
+_CLIENTS_MAX = 32
+_JITTER_SECONDS_MIN = 0.004
+_HOLD_SECONDS = 0.02
+_ARMED_SECONDS_MIN = 0.3
+"""How long a kill waits at least for its system call."""
+
+
+def get_script(scenario: Scenario) -> FaultScript:
+    assert scenario.script is not None
+    return scenario.script
+
+
+def list_first_candidates(
+    base: Scenario, recorded: Sequence[RecordedStep], anomaly: tuple[float, float] | None
+) -> list[Scenario]:
+    """Return scripts made of a failed run's faults, beginning with those just before its first anomaly.
+
+    `base` has the run's settings and an empty script. `anomaly` is the result of `find_first_anomaly`.
+    """
+    steps = [one.step for one in recorded]
+    starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
+    began, seen = anomaly or (math.inf, math.inf)
+    before = [position for position in starts if recorded[position].at <= seen]
+    # A write is lost at the first fault after it, however much later a read shows that.
+    following = [position for position in before if recorded[position].at >= began][:1]
+    until_loss = [position for position in before if not following or position <= following[0]]
+    is_seen_late = not recorded or seen > recorded[-1].at
+    suspects = (until_loss, before) if is_seen_late else (before, until_loss)
+
+    def build_window(kept: Sequence[int]) -> Scenario:
+        window = keep_faults(steps, kept)
+        if window:
+            ended = recorded[kept[0]].at + compute_round_seconds(window[1:])
+            lag = seen - ended if kept[-1] == before[-1] and not is_seen_late else 0.0
+            rest = min(max(steps[kept[0]].after, lag, _REST_SECONDS_MIN), _REST_SECONDS_MAX)
+            window[0] = replace(window[0], after=round_seconds(rest))
+        return _set_steps(replace(base, time_limit=_choose_time_limit(window, base.speed)), window)
+
+    windows = [build_window(faults[-count:]) for count in _WINDOWS for faults in suspects]
+    kinds = {parse_fault_name(steps[position].f): position for position in suspects[0]}
+    alone = [build_window([position]) for position in sorted(kinds.values(), reverse=True)]
+    everything = _set_steps(base, keep_faults(steps, before))
+    by_the_clock = _set_steps(base, [replace(step, leader=None) for step in steps])
+    tiles = [build_window(before[max(0, end - 3) : end]) for end in range(len(before) - 2, 0, -2)]
+    # A fault that was lucky may never be lucky again, so harsher variants cannot wait for a first failure.
+    harsher = [*_kill_at_held_calls(windows[0]), *_raise_load(windows[2]), *_raise_load(build_window([]))]
+    harsher += [*_aim_faults(windows[0]), *_shorten_waits(windows[2])]
+    nearest, others = windows[:4], [build_window([]), *windows[4:], *alone, *harsher, by_the_clock]
+    if not recorded or began > recorded[-1].at:  # it showed only at the end, so any fault may be the cause
+        return _deduplicate([everything, windows[4], *tiles[:_TILES_MAX], *nearest, *others])
+    return _deduplicate([*nearest, everything, *others, *tiles[:_TILES_MAX]])
+
+
+def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
+    """Return the scripts that differ from `best` in one way, grouped by the name of that way."""
+    ways = (
+        *(_drop_faults, _raise_load, _aim_faults, _shorten_waits, _narrow_delays, _kill_at_held_calls),
+        *(_drop_nodes, _shorten_trial, _drop_victims, _allow_more_time),
+    )
+    return {way.__name__: _deduplicate([one for one in way(best) if one != best]) for way in ways}
+
+
+def compute_round_seconds(steps: Sequence[ScriptStep]) -> float:
+    """Return the time that the steps wait in one round, without their waits for moments."""
+    return sum(step.after + step.delay for step in steps)
+
+
+def keep_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
+    """Return the starts at the positions `kept`, with their stops.
+
+    The faults keep their lengths and their overlaps. The time in which only other faults lasted is removed.
+    """
+    result: list[ScriptStep] = []
+    active: set[str] = set()
+    skipped = 0.0
+    for position, step in enumerate(steps):
+        kind = parse_fault_name(step.f)
+        if position in kept or (not is_fault_start(step.f) and kind in active):
+            result.append(replace(step, after=round_seconds(step.after + skipped)))
+            active, skipped = active | {kind} if position in kept else active - {kind}, 0.0
+        elif active:
+            skipped += step.after + step.delay
+    return result
+
+
+def _choose_time_limit(steps: Sequence[ScriptStep], speed: int) -> float:
+    """Return a time limit that has room for two rounds, if a replay can still do two runs."""
+    return max(
+        TRIAL_SECONDS, min(float(math.ceil(2.5 * compute_round_seconds(steps))), 2 * TRIAL_SECONDS * speed)
+    )
+
+
+def _set_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
+    """Return the scenario with these steps, and with time for at least one round of them."""
+    script = FaultScript(get_script(scenario).symptom, list(steps))
+    seconds = max(scenario.time_limit, math.ceil(compute_round_seconds(steps) + 1))
+    return replace(scenario, script=script, time_limit=float(seconds))
+
+
+def _replace_step(scenario: Scenario, position: int, **fields: Any) -> Scenario:
+    steps = list(get_script(scenario).steps)
+    steps[position] = replace(steps[position], **fields)
+    return _set_steps(scenario, steps)
+
+
+def _deduplicate(scenarios: Sequence[Scenario]) -> list[Scenario]:
+    return list({msgspec.json.encode(one): one for one in scenarios}.values())
+
+
+# --- Simpler ------------------------------------------------------------------------------------------------
+
+
+def _drop_faults(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script with no fault, with three consecutive ones, without a kind, or without a part."""
+    steps = get_script(best).steps
+    starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
+    choices = [
+        [one for one in starts if steps[one].f != f] for f in dict.fromkeys(steps[one].f for one in starts)
+    ]
+    choices += [starts[first : first + 3] for first in range(0, len(starts) - 1, 2) if len(starts) > 3]
+    size = len(starts)
+    while size > 1:
+        size = math.ceil(size / 2)
+        choices += [starts[:first] + starts[first + size :] for first in range(0, len(starts), size)]
+    of_full_length = []
+    for kept in sorted([[], *choices] if starts else [], key=len):
+        fewer = keep_faults(steps, kept)
+        if fewer:  # the cluster still needs its rest between two rounds
+            fewer[0] = replace(fewer[0], after=max(steps[0].after, fewer[0].after))
+        yield _set_steps(
+            replace(best, time_limit=min(best.time_limit, _choose_time_limit(fewer, best.speed))), fewer
+        )
+        of_full_length.append(_set_steps(best, fewer))
+    yield from of_full_length
+
+
+def _drop_nodes(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script on three nodes, and on one. The nodes that its faults hit least often are removed."""
+    steps = get_script(best).steps
+    names = generate_node_names(best.nodes)
+    for count in (3, 1) if best.datacenters == 1 else ():
+        if count >= best.nodes:
+            continue
+        uses = {
+            name: sum(
+                (name in step.victims) / max(1, len(step.victims)) + (name == step.leader) / 2
+                for step in steps
+            )
+            for name in names
+        }
+        kept = sorted(sorted(names, key=lambda name: -uses[name])[:count], key=names.index)
+        new = dict(zip(kept, names, strict=False))
+        smaller = [_restrict_step(step, new, set(names) - set(kept)) for step in steps]
+        if all(_has_target(step) for step in smaller if is_fault_start(step.f)):
+            servers = max(1, sum(names.index(name) < best.servers for name in kept))
+            yield _set_steps(replace(best, nodes=count, servers=servers), smaller)
+
+
+def _restrict_step(step: ScriptStep, new: dict[str, str], gone: Collection[str]) -> ScriptStep:
+    value = rename_nodes(_remove_nodes(step.value, gone), new)
+    return replace(step, value=value, leader=new.get(step.leader or ""), logger=new.get(step.logger or ""))
+
+
+def _remove_nodes(value: Any, gone: Collection[str]) -> Any:
+    """Return a copy of a fault's value without the nodes `gone` and their links."""
+
+    def is_gone(item: Any) -> bool:
+        return (
+            any(map(is_gone, item))
+            if isinstance(item, list | tuple)
+            else isinstance(item, str) and item in gone
+        )
+
+    if isinstance(value, dict):
+        kept = ((key, item) for key, item in value.items() if key not in gone)
+        return {
+            key: _remove_nodes(item, gone)
+            for key, item in kept
+            if not (isinstance(item, str) and item in gone)
+        }
+    return [item for item in value if not is_gone(item)] if isinstance(value, list | tuple) else value
+
+
+def _has_target(step: ScriptStep) -> bool:
+    return any(step.value.get(name) for name in ("nodes", "cut", "links", "clocks"))
+
+
+def _shorten_trial(best: Scenario) -> Iterator[Scenario]:
+    seconds = max(_TRIAL_SECONDS_MIN, float(math.ceil(best.time_limit / 2)))
+    yield _set_steps(replace(best, time_limit=min(seconds, best.time_limit)), get_script(best).steps)
+
+
+def _drop_victims(best: Scenario) -> Iterator[Scenario]:
+    for position, step in enumerate(get_script(best).steps):
+        nodes = step.value.get("nodes", ()) if is_fault_start(step.f) else ()
+        if len(nodes) > 1:
+            spared = [node for node in nodes if node != step.leader]
+            for one in [*([step.leader] if step.leader in nodes else []), spared[0]]:
+                yield _replace_step(best, position, value={**step.value, "nodes": [one]})
+
+
+# --- Harsher ------------------------------------------------------------------------------------------------
+
+
+def _raise_load(best: Scenario) -> Iterator[Scenario]:
+    clients = 2 * best.concurrency if 2 * best.concurrency <= _CLIENTS_MAX else best.concurrency
+    yield replace(best, rate=max(best.rate, min(3 * best.rate, _RATE_MAX / best.speed)), concurrency=clients)
+
+
+def _shorten_waits(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script with more rounds in the same time: all waits shorter, and then the longest ones."""
+    steps = get_script(best).steps
+    long = [position for position, step in enumerate(steps) if step.after > _REST_SECONDS_MIN]
+    for shortened in (long, *([one] for one in sorted(long, key=lambda one: -steps[one].after)[:2])):
+        yield _set_steps(
+            best,
+            [
+                replace(step, after=round_seconds(step.after / 3)) if position in shortened else step
+                for position, step in enumerate(steps)
+            ],
+        )
+
+
+def _aim_faults(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script with one fault aimed at the leader, which it may have hit by luck."""
+    for position, step in enumerate(get_script(best).steps):
+        if len(step.victims) == 1 and step.logger is None and best.nodes > 1:
+            yield _replace_step(best, position, leader=step.victims[0])
+
+
+def _narrow_delays(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script with each half of a random delay, or with a random delay in place of a fixed one."""
+    for position, step in enumerate(get_script(best).steps):
+        if step.jitter > _JITTER_SECONDS_MIN:
+            half = round_seconds(step.jitter / 2)
+            yield _replace_step(best, position, jitter=half)
+            yield _replace_step(best, position, jitter=half, delay=round_seconds(step.delay + half))
+        elif step.delay > _JITTER_SECONDS_MIN:
+            yield _replace_step(best, position, delay=0.0, jitter=round_seconds(1.5 * step.delay))
+
+
+def _kill_at_held_calls(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script with one kill that waits for the node's next write or sync, and holds that first.
+
+    A lucky kill may have hit between such a call and its end. The hold makes that window wide.
+    """
+    steps = get_script(best).steps
+    kills = [position for position, step in enumerate(steps) if parse_fault_name(step.f) == KILL.name]
+    for before, start, stop in zip([None, *kills], kills, kills[1:], strict=False):
+        is_alone = before is None or steps[before].f == KILL.stop  # a stop restarts every dead node
+        if not is_alone or (steps[start].f, steps[stop].f) != (KILL.start, KILL.stop):
+            continue
+        seconds = round_seconds(compute_round_seconds(steps[start + 1 : stop + 1]))
+        for call in ("write", "sync"):
+            fault = {
+                "call": call,
+                "file": ANY_FILE,
+                "ordinal": 1,
+                "action": "hold-kill",
+                "hold": _HOLD_SECONDS,
+            }
+            value = {"nodes": steps[start].victims, **fault, "boot": seconds}
+            precise = list(steps)
+            precise[start] = replace(steps[start], f=SYSCALL.start, value=value)
+            precise[stop] = ScriptStep(max(steps[stop].after, _ARMED_SECONDS_MIN), SYSCALL.stop)
+            yield _set_steps(best, precise)
+
+
+def _allow_more_time(best: Scenario) -> Iterator[Scenario]:
+    """Yield the script with a longer trial, and with a longer rest in which the cluster can recover."""
+    steps = get_script(best).steps
+    yield replace(
+        best, time_limit=max(best.time_limit, min(2 * best.time_limit, _TRIAL_SECONDS_MAX * best.speed))
+    )
+    if steps and steps[0].after < _REST_SECONDS_MAX:
+        yield _replace_step(best, 0, after=round_seconds(max(2 * steps[0].after, 1.0)))

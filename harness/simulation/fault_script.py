@@ -1,0 +1,117 @@
+"""Fault scripts: a few faults that repeat on a real cluster, while the workload generates its operations.
+
+A real run cannot be replayed by the clock, because its nodes elect other leaders and work at another pace. A
+script therefore times each step from the end of the step before it, and may wait for an event. Its node names
+are placeholders: a step that names a `leader` or a `logger` gives that name to the node which has the role,
+and the name stays with that node in later steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any
+
+import msgspec
+
+from splitbrain.harness.faults.timeline import is_fault_start, parse_links
+
+Seconds = Annotated[float, msgspec.Meta(ge=0)]
+Count = Annotated[int, msgspec.Meta(ge=0)]
+
+ELECTION, LOG = "election", "log:"
+"""The moment of an election, and the prefix of the moment of a line in a log."""
+
+
+class ScriptStep(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """One nemesis operation of a script. `f` and `value` are those of a scenario's `Fault`."""
+
+    after: Seconds
+    """The time since the end of the previous step. The first step follows the last one."""
+    f: str
+    value: Any = None
+    leader: str | None = None
+    """The name that stands for the current leader."""
+    moment: str = ""
+    """The event that the step waits for when its time has come: "election" or "log:TEXT"."""
+    logger: str | None = None
+    """The name that stands for the node which has logged the line."""
+    delay: Seconds = 0.0
+    """The time from the moment to the fault."""
+    jitter: Seconds = 0.0
+    """The longest random addition to `delay`."""
+
+    @property
+    def victims(self) -> list[str]:
+        """The names of the nodes that the step hits. Of a partition, it is the smallest side."""
+        if not isinstance(self.value, Mapping):
+            return []
+        if cut := parse_links(self.value, "cut"):
+            return min(list_partition_sides(cut), key=len, default=[])
+        if links := parse_links(self.value, "links"):
+            return sorted(set.intersection(*map(set, links)))
+        return list(self.value.get("nodes") or self.value.get("clocks") or ())
+
+
+class FaultScript(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The faults of a scenario whose operations are generated. They repeat until its time limit."""
+
+    symptom: str
+    """The name of the failure that the script causes, as a hunt prints it."""
+    steps: list[ScriptStep] = []
+    runs: Count = 0
+    """How often the script was run while it was shrunk."""
+    failures: Count = 0
+    """How many of those runs had the symptom."""
+
+    @property
+    def faults(self) -> list[ScriptStep]:
+        """The steps that start a fault."""
+        return [step for step in self.steps if is_fault_start(step.f)]
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedStep:
+    """A step of a finished run, with the time in seconds at which it took effect."""
+
+    at: float
+    step: ScriptStep
+
+
+def round_seconds(seconds: float) -> float:
+    """Round a time to two significant digits, and to whole milliseconds."""
+    return round(float(f"{max(seconds, 0.0):.2g}"), 3)
+
+
+def list_partition_sides(cut: Collection[tuple[str, str]]) -> list[list[str]]:
+    """Return the groups of nodes that `cut` separates completely, or [] if it is another kind of cut."""
+    nodes = sorted({node for link in cut for node in link})
+    sides = sorted({tuple(other for other in nodes if (node, other) not in cut) for node in nodes})
+    return [list(side) for side in sides] if sum(map(len, sides)) == len(nodes) else []
+
+
+def rename_nodes(value: Any, names: Mapping[str, str]) -> Any:
+    """Return a copy of a fault's value in which each key of `names` is replaced, wherever it occurs."""
+    if isinstance(value, str):
+        return names.get(value, value)
+    if isinstance(value, Mapping):
+        return {rename_nodes(key, names): rename_nodes(item, names) for key, item in value.items()}
+    return [rename_nodes(item, names) for item in value] if isinstance(value, list | tuple) else value
+
+
+def find_invalid_roles(step: ScriptStep, nodes: Collection[str]) -> Iterator[str]:
+    """Yield a message for each role or moment of the step that has no meaning."""
+    for name in (step.leader, step.logger):
+        if name is not None and name not in nodes:
+            yield f"there is no node {name}"
+    waits_for_line = step.moment.startswith(LOG) and step.moment != LOG
+    if step.moment not in ("", ELECTION) and not waits_for_line:
+        yield f"no moment {step.moment!r}; there are {ELECTION} and {LOG}TEXT"
+    if step.logger is not None and not waits_for_line:
+        yield f"a logger needs the moment {LOG}TEXT"
+    if (step.delay or step.jitter) and not step.moment:
+        yield "delay and jitter need a moment; use `after`"
+    if not is_fault_start(step.f) and (step.moment or step.leader or step.value is not None):
+        yield "a stop has no value, leader or moment"
+    if is_fault_start(step.f) and not isinstance(step.value, Mapping):
+        yield 'its value must name nodes or links, as in {"nodes": ["n1"]}'

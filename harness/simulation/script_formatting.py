@@ -1,0 +1,100 @@
+"""Formats a fault script as readable text, or as a pytest test."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, get_fault_kind
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
+from splitbrain.harness.simulation.candidates import get_script
+from splitbrain.harness.simulation.fault_script import ELECTION, LOG, ScriptStep, list_partition_sides
+from splitbrain.harness.simulation.formatting import format_fault_value, to_python_identifier
+from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.store import redaction
+from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.worlds.file_calls import ANY_FILE
+
+
+def format_script(scenario: Scenario) -> str:
+    """Format the scenario's script with one line for each step, and its measured rate of failure."""
+    script = get_script(scenario)
+    load = f"{scenario.concurrency} clients, {scenario.rate:g} operations a second"
+    lines = [
+        f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.describe_size()}, {load}"
+    ]
+    if scenario.speed != 1:
+        lines.append(f"at --speed={scenario.speed}")
+    if scenario.bug:
+        lines.append(f"with the bug {scenario.bug}")
+    if scenario.extra:
+        settings = (f"--setting={name}={value}" for name, value in scenario.extra.items())
+        lines.append(" ".join(map(redaction.redact_argument, settings)))
+    lines.append(f"{'repeat' if script.steps else 'run without faults'} for {scenario.time_limit:g} s:")
+    lines += [f"  after {step.after:>5g} s  {_format_step(step)}" for step in script.steps]
+    lines.append(
+        f"  -> {script.symptom}" + f", in {script.failures} of {script.runs} runs" * bool(script.runs)
+    )
+    return "\n".join(map(make_printable, lines))
+
+
+def _format_step(step: ScriptStep) -> str:
+    name = parse_fault_name(step.f)
+    if not is_fault_start(step.f):
+        kind = get_fault_kind(name)
+        return (
+            "restart the dead nodes" if kind.kills else "resume" if kind.pauses else f"end the {name} fault"
+        )
+    text, value = f"{name} {_format_target(step)}", step.value
+    if name in (SYSCALL.name, SYSCALL_ERROR.name):
+        file = "any file" if value["file"] == ANY_FILE else value["file"]
+        hold = f", held for {value['hold']:g} s" if value.get("hold") else ""
+        restart = "" if value.get("absence") is None else f", after it was down for {value['absence']:g} s"
+        call = f"{value['call']} {value['ordinal']} of {file}"
+        text = f"{value['action']} {', '.join(step.victims)} at {call}{hold}{restart}"
+    if step.leader is not None:
+        text += " (the leader)" if step.victims == [step.leader] else f" (while {step.leader} leads)"
+    if not step.moment:
+        return text
+    line = step.moment.removeprefix(LOG)
+    event = (
+        "cause an election"
+        if step.moment == ELECTION
+        else f'wait until {step.logger or "a node"} logs "{line}"'
+    )
+    longest = f" to {step.delay + step.jitter:g}" if step.jitter else ""
+    return f"{event}; {f'{step.delay:g}{longest} s later, ' if step.delay or longest else ''}{text}"
+
+
+def _format_target(step: ScriptStep) -> str:
+    if sides := list_partition_sides(parse_links(step.value, "cut") or ()):
+        return " from ".join(", ".join(side) for side in sorted(sides, key=len))
+    assert isinstance(step.value, Mapping)
+    return format_fault_value({name: item for name, item in step.value.items() if name != "background"})
+
+
+def format_script_as_pytest_test(scenario: Scenario) -> str:
+    """Return the source of a pytest test that replays the script, and fails if its failure returns."""
+    script, defaults = get_script(scenario), Scenario(workload="", time_limit=0.0)
+    fields = "".join(
+        f"        {name}={value!r},\n"
+        for name, value in msgspec.structs.asdict(scenario).items()
+        if name not in ("version", "failure", "script") and value != getattr(defaults, name)
+    )
+    steps = "".join(
+        f"                ScriptStep({', '.join(f'{name}={item!r}' for name, item in step.items())}),\n"
+        for step in msgspec.json.decode(msgspec.json.encode(script.steps))
+    )
+    return (
+        "from pathlib import Path\n\n"
+        "from splitbrain.harness.hunt.script_runs import repeat_script\n"
+        "from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep\n"
+        "from splitbrain.harness.simulation.scenario import Scenario\n\n\n"
+        f"def test_{to_python_identifier(f'{scenario.workload} {script.symptom}')}(tmp_path: Path) -> None:\n"
+        f"    scenario = Scenario(\n{fields}"
+        f"        script=FaultScript(\n            symptom={script.symptom!r},\n"
+        f"            steps=[\n{steps}            ],\n        ),\n    )\n"
+        "    for run in repeat_script(scenario, tmp_path):\n"
+        "        assert run.failure is None, run.directory\n"
+    )

@@ -1,0 +1,267 @@
+"""Searches for a short fault script that often causes a real run's failure.
+
+Rules
+-----
+1. A trial counts only if it has the script's symptom. Any other failure may be another bug.
+2. A script's *yield* is the number of failures to expect in a replay, which repeats it for a minute. Its
+   *score* is the logarithm of the yield, less a cost for each fault, node and second. The yield is capped, so
+   of two reliable scripts the simpler one wins.
+3. The best script is the one with the highest score. The estimate of its probability is pessimistic, it needs
+   two failures if any script has two, and it keeps being measured. So a lucky script does not stay the best.
+4. Every other candidate gets a sequential probability ratio test (Wald, 1945). It is run until it becomes the
+   best, or until it is unlikely to fail as often as that would take.
+5. When all candidates are rejected, they get another turn with a more patient test. The search ends when the
+   best script is reliable and has survived two turns, or when the budget is spent.
+"""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+import msgspec
+
+from splitbrain.harness.simulation.candidates import get_script, list_variants
+from splitbrain.harness.simulation.scenario import Scenario
+
+REPLAY_SECONDS = 60.0
+FAULTS_MAX = 5
+"""A script with more faults wins only if it fails far more often."""
+MEASURING_RUNS = 10
+"""How often the best script is run, if the budget allows."""
+
+_YIELD_MAX = 4.0
+"""A replay with this yield fails 98% of the time."""
+_PROBABILITY_MAX = 0.8
+"""The cap on estimates. Without it, a script would be ahead merely because it has been run more often."""
+_PROBABILITY_MIN = 0.3
+"""The lowest probability that a test looks for. Rarer failures would take too many trials to tell apart."""
+_REJECTION_LOG_RATIO = -0.7
+_RUNS_PER_TURN = 6
+_LONG_SCRIPT_RANK = 3.0
+"""How far back in the queue a variant starts if it has too many faults to be the result."""
+_OVERHEAD_SECONDS = 6.0
+"""The time to start, recover and check a trial, until one has been measured."""
+_MEASURING_SHARE = 0.15
+"""The last part of the budget, in which a reliable script is only measured."""
+_SETUP_FAILURES_MAX = 4
+
+
+class TrialsCannotRun(Exception):
+    """The error for a search whose first trials all ended before their first operation."""
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """The result of running a candidate once."""
+
+    scenario: Scenario
+    has_symptom: bool
+    seconds: float
+    other: str = ""
+    """What went wrong instead: another symptom, or the reason why the run has no verdict."""
+    has_started: bool = True
+    """Whether the cluster came up."""
+
+
+class TrialRunner(Protocol):
+    """Runs trials in parallel."""
+
+    slots: int
+
+    def now(self) -> float: ...
+
+    def start(self, scenario: Scenario) -> None: ...
+
+    def wait(self, seconds: float) -> Sequence[Trial]:
+        """Return the trials that have ended, waiting at most `seconds` for the first."""
+        ...
+
+
+@dataclass(slots=True, eq=False)
+class Candidate:
+    """A script and the results of its trials."""
+
+    scenario: Scenario
+    cost: float
+    family: str
+    """Its kinds of fault, or how it was derived from a best script with as many faults. The candidates of a
+    family tend to have the same results."""
+    runs: int = 0
+    failures: int = 0
+    running: int = 0
+
+    @property
+    def measured(self) -> Scenario:
+        """The scenario, with the counts of its trials."""
+        script = msgspec.structs.replace(get_script(self.scenario), runs=self.runs, failures=self.failures)
+        return msgspec.structs.replace(self.scenario, script=script)
+
+
+def compute_cost(scenario: Scenario) -> float:
+    """Return the logarithm of the factor by which a script's yield is worth less, because of its size."""
+    faults = get_script(scenario).faults
+    return (
+        0.1 * len(faults)
+        + 0.5 * (len(faults) > FAULTS_MAX)
+        + 0.01 * sum(len(step.victims) for step in faults)
+        + 0.02 * scenario.nodes
+        + 0.03 * math.log(scenario.time_limit)
+        + 0.01 * math.log(scenario.rate)
+    )
+
+
+class ScriptSearch:
+    """The state of a search: it chooses each trial's candidate, and learns from the result."""
+
+    def __init__(
+        self, first: Sequence[Scenario], is_possible: Callable[[Scenario], bool] = lambda one: True
+    ) -> None:
+        """Begin with the candidates `first`. `is_possible` says whether a script's faults can be injected."""
+        self._is_possible = is_possible
+        self.best: Candidate | None = None
+        self.trials: list[Trial] = []
+        self._candidates: dict[bytes, Candidate] = {}
+        self._first = {
+            self._find_candidate(one): place / 2 for place, one in enumerate(filter(is_possible, first))
+        }
+        self._queue = self._first
+        """The first candidates and the variants of the best script, with their initial ranks."""
+        self._misses: Counter[str] = Counter()
+        """For each family, the number of its trials since the last one that failed."""
+        self._turn = 1
+        self._chosen = 0
+        self._overhead = _OVERHEAD_SECONDS
+
+    def estimate_trial_seconds(self, scenario: Scenario) -> float:
+        return scenario.real_seconds + self._overhead
+
+    def is_reliable(self) -> bool:
+        """Return whether nine of ten replays of the best script are expected to fail."""
+        return self.best is not None and self._estimate_yield(self.best) >= math.log(10)
+
+    def choose(self, seconds_left: float = math.inf, *, only_best: bool = False) -> Scenario | None:
+        """Return the script for the next trial, or None if no useful trial fits into `seconds_left`."""
+        best, self._chosen = self.best, self._chosen + 1
+        options = [] if only_best and best else self._list_challengers()
+        if best is not None and best.runs + best.running < MEASURING_RUNS * self._turn:
+            is_short = len(get_script(best.scenario).faults) <= FAULTS_MAX
+            is_unconfirmed = best.failures < 2 and best.runs < 3 and not best.running
+            is_due = is_short and (self._chosen % 4 == 0 or is_unconfirmed)
+            options.insert(0 if is_due else len(options), best)
+        for candidate in options:
+            if self.estimate_trial_seconds(candidate.scenario) <= seconds_left:
+                candidate.running += 1
+                return candidate.scenario
+        return None
+
+    def record(self, trial: Trial) -> None:
+        """Count a trial of a script that `choose` returned. Raises TrialsCannotRun."""
+        candidate = self._find_candidate(trial.scenario)
+        candidate.running -= 1
+        candidate.runs += 1
+        candidate.failures += trial.has_symptom
+        self.trials.append(trial)
+        if candidate is not self.best:
+            self._misses[candidate.family] = 0 if trial.has_symptom else self._misses[candidate.family] + 1
+        overheads = [one.seconds - one.scenario.real_seconds for one in self.trials if one.has_started]
+        if overheads:
+            self._overhead = max(0.1, statistics.median(overheads))
+        elif len(self.trials) >= _SETUP_FAILURES_MAX:
+            raise TrialsCannotRun(f"the first {len(self.trials)} trials did not start: {trial.other}")
+        failed = [one for one in self._candidates.values() if one.failures]
+        best = max(failed, key=lambda one: (one.failures >= 2, self._compute_score(one)), default=None)
+        if best is not None and best is not self.best:
+            self.best = best
+            self._queue = dict(self._first)
+            count = len(get_script(best.scenario).faults)
+            for way, variants in list_variants(best.scenario).items():
+                for place, one in enumerate(variants):
+                    if one.nemesis != best.scenario.nemesis and not self._is_possible(one):
+                        continue
+                    is_smaller = len(get_script(one).faults) < count
+                    rank = place / 2 + _LONG_SCRIPT_RANK * (len(get_script(one).faults) > FAULTS_MAX)
+                    self._queue[self._find_candidate(one, "" if is_smaller else way)] = rank
+
+    def _find_candidate(self, scenario: Scenario, way: str = "") -> Candidate:
+        family = way or " ".join(step.f for step in get_script(scenario).faults)
+        key = msgspec.json.encode(scenario)
+        return self._candidates.setdefault(key, Candidate(scenario, compute_cost(scenario), family))
+
+    def _list_challengers(self) -> list[Candidate]:
+        """Return the candidates whose tests are undecided, the most promising first."""
+        failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
+        rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
+        needed = {one: p for one in rivals if (p := self._compute_needed_probability(one)) is not None}
+        while True:
+            undecided = [one for one, p in needed.items() if self._is_undecided(one, p)]
+            if undecided or not needed or (self.is_reliable() and self._turn >= 2):
+                break
+            self._turn += 1
+
+        def rank(one: Candidate) -> tuple[int, float]:
+            if one.failures and 2 * one.failures >= one.runs and one.running < 2:
+                return -1, -self._compute_score(one)
+            misses = self._misses[one.family] + 3 * (one.runs - 3 * one.failures)
+            return one.running, self._queue.get(one, 0.0) + misses / 2
+
+        return sorted((one for one in undecided if one.running < 3), key=rank)
+
+    def _is_undecided(self, candidate: Candidate, needed: float) -> bool:
+        """Test the hypothesis that the candidate fails with probability `needed`, against a third of that."""
+        passes = candidate.runs - candidate.failures
+        log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
+        return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
+
+    def _compute_needed_probability(self, candidate: Candidate) -> float | None:
+        """Return how often the candidate must fail to become the best, or None if it never can."""
+        if self.best is None:
+            return _PROBABILITY_MIN
+        needed_yield = math.exp(self._compute_score(self.best) + candidate.cost)
+        needed = 1 - math.exp(-needed_yield / self._count_runs_per_replay(candidate))
+        return (
+            max(needed, _PROBABILITY_MIN) if needed_yield < _YIELD_MAX and needed < _PROBABILITY_MAX else None
+        )
+
+    def _count_runs_per_replay(self, candidate: Candidate) -> float:
+        spare = max(0.0, REPLAY_SECONDS - candidate.scenario.real_seconds)
+        return max(1.0, 0.5 + spare / self.estimate_trial_seconds(candidate.scenario))  # whole runs only
+
+    def _estimate_yield(self, candidate: Candidate) -> float:
+        probability = min(candidate.failures / (candidate.runs + 1), _PROBABILITY_MAX)
+        return min(-math.log(1 - probability) * self._count_runs_per_replay(candidate), _YIELD_MAX)
+
+    def _compute_score(self, candidate: Candidate) -> float:
+        return math.log(self._estimate_yield(candidate)) - candidate.cost
+
+
+def run_search(
+    search: ScriptSearch,
+    runner: TrialRunner,
+    budget_seconds: float,
+    on_progress: Callable[[Sequence[Trial]], None] = lambda trials: None,
+    trials_max: int | None = None,
+) -> None:
+    """Run trials until the search ends. Raises TrialsCannotRun.
+
+    `on_progress` is called about once a second, with the trials that have just ended.
+    """
+    deadline, running = runner.now() + budget_seconds, 0
+    while (left := deadline - runner.now()) > 0:
+        is_late = search.is_reliable() and left < _MEASURING_SHARE * budget_seconds
+        while running < runner.slots and len(search.trials) + running != trials_max:
+            if (scenario := search.choose(left, only_best=is_late)) is None:
+                break
+            runner.start(scenario)
+            running += 1
+        if not running:
+            return
+        ended = runner.wait(min(left, 1.0))
+        running -= len(ended)
+        for trial in ended:
+            search.record(trial)
+        on_progress(ended)
