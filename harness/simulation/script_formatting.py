@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 import msgspec
@@ -53,8 +54,10 @@ def _format_step(step: ScriptStep) -> str:
         restart = "" if value.get("absence") is None else f", after it was down for {value['absence']:g} s"
         call = f"{value['call']} {value['ordinal']} of {file}"
         text = f"{value['action']} {', '.join(step.victims)} at {call}{hold}{restart}"
-    if step.leader is not None:
-        text += " (the leader)" if step.victims == [step.leader] else f" (while {step.leader} leads)"
+    if step.leader in step.victims:
+        text = re.sub(rf"\b{step.leader}\b", f"{step.leader} (the leader)", text, count=1)
+    elif step.leader is not None:
+        text += f", while {step.leader} leads"
     if not step.moment:
         return text
     line = step.moment.removeprefix(LOG)
@@ -71,7 +74,9 @@ def _format_target(step: ScriptStep) -> str:
     if sides := list_partition_sides(parse_links(step.value, "cut") or ()):
         return " from ".join(", ".join(side) for side in sorted(sides, key=len))
     assert isinstance(step.value, Mapping)
-    return format_fault_value({name: item for name, item in step.value.items() if name != "background"})
+    flags = [name for name, item in step.value.items() if item is True and name != "background"]
+    others = {name: item for name, item in step.value.items() if not isinstance(item, bool)}
+    return "; ".join([format_fault_value(others), *flags])
 
 
 def format_script_as_pytest_test(scenario: Scenario) -> str:

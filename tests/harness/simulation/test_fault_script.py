@@ -253,7 +253,7 @@ def test_the_sample_of_version_3_is_read_written_and_printed(tmp_path: Path) -> 
     assert read(tmp_path / "copy.json") == read(SAMPLE)
     assert format_script(read(SAMPLE)).splitlines()[2:] == [
         "repeat for 12 s:",
-        "  after   1.5 s  partition n2 from n1, n3 (the leader)",
+        "  after   1.5 s  partition n2 (the leader) from n1, n3",
         "  after     4 s  end the partition fault",
         '  after     0 s  wait until n3 logs "follower"; 0.01 to 0.03 s later, kill n3',
         "  after   0.2 s  restart the dead nodes",

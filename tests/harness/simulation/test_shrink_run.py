@@ -12,8 +12,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness import store
+from splitbrain.harness import execution, store
 from splitbrain.harness.cli import main
+from splitbrain.harness.history import History
 from splitbrain.harness.hunt.script_runs import run_script
 from splitbrain.harness.simulation.candidates import get_script
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
@@ -85,6 +86,16 @@ def test_a_replay_is_brief_and_says_whether_the_failure_returned(
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) < 12 and lines[-2].startswith(verdict)
     assert Path(lines[-1].removeprefix("report: ")).exists()
+
+
+def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_late = [False, True]
+    monkeypatch.setattr(execution, "needs_normal_speed", lambda results: is_late.pop())
+    run = run_script(LOSING, tmp_path)
+    assert not is_late and len(store.list_runs(tmp_path)) == 2
+    assert History.read(run.directory / "history.jsonl").nemesis[0][0].value == "step 1"
 
 
 def test_the_generated_test_fails_with_the_bug(tmp_path: Path) -> None:
