@@ -23,7 +23,7 @@ ELECTION, LOG = "election", "log:"
 """The moment of an election, and the prefix of the moment of a line in a log."""
 
 
-class ScriptStep(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """One nemesis operation of a script. `f` and `value` are those of a scenario's `Fault`."""
 
     after: Seconds
@@ -40,6 +40,11 @@ class ScriptStep(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     """The time from the moment to the fault."""
     jitter: Seconds = 0.0
     """The longest random addition to `delay`."""
+
+    def list_set_fields(self) -> dict[str, Any]:
+        """Return the fields that differ from their defaults."""
+        fields = ((field, getattr(self, field.name)) for field in msgspec.structs.fields(self))
+        return {field.name: value for field, value in fields if value != field.default}
 
     @property
     def victims(self) -> list[str]:

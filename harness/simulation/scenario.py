@@ -363,10 +363,15 @@ def encode(scenario: Scenario) -> bytes:
             lines.append(f'  "{name}": [\n    {items}\n  ]')
         elif name != "script":
             lines.append(f'  "{name}": {msgspec.json.encode(value).decode()}')
-        elif value is not None:
-            steps = ",".join(f"\n    {msgspec.json.encode(step).decode()}" for step in value.pop("steps"))
-            lines.append(f'  "{name}": {msgspec.json.encode(value).decode()[:-1]},"steps":[{steps}\n  ]}}')
+        elif scenario.script is not None:
+            lines.append(f'  "{name}": {_encode_script(scenario.script)}')
     return ("{\n" + ",\n".join(lines) + "\n}\n").encode()
+
+
+def _encode_script(script: FaultScript) -> str:
+    head = {name: value for name, value in msgspec.structs.asdict(script).items() if name != "steps"}
+    steps = ",".join(f"\n    {msgspec.json.encode(step.list_set_fields()).decode()}" for step in script.steps)
+    return f'{msgspec.json.encode(head).decode()[:-1]},"steps":[{steps}\n  ]}}'
 
 
 def write(scenario: Scenario, path: Path) -> None:

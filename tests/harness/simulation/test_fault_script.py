@@ -251,6 +251,7 @@ def test_every_variant_is_valid_and_fewer_nodes_keep_the_victims() -> None:
 def test_the_sample_of_version_3_is_read_written_and_printed(tmp_path: Path) -> None:
     (tmp_path / "copy.json").write_bytes(encode(read(SAMPLE)))
     assert read(tmp_path / "copy.json") == read(SAMPLE)
+    assert encode(read(SAMPLE)).splitlines()[-7:] == SAMPLE.read_bytes().splitlines()[-7:]
     assert format_script(read(SAMPLE)).splitlines()[2:] == [
         "repeat for 12 s:",
         "  after   1.5 s  partition n2 (the leader) from n1, n3",

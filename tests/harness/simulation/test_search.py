@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 import math
+import pickle
 from collections.abc import Callable, Sequence
 from itertools import count, pairwise
 from random import Random
@@ -46,7 +47,8 @@ class FakeRunner:
     def start(self, scenario: Scenario) -> None:
         assert len(self._running) < self.slots
         seconds = scenario.time_limit + OVERHEAD_SECONDS * self._random.uniform(0.8, 1.2)
-        trial = Trial(scenario, self._random.random() < self._bug(scenario), seconds)
+        copy = pickle.loads(pickle.dumps(scenario))  # as a worker process returns it
+        trial = Trial(copy, self._random.random() < self._bug(scenario), seconds)
         heapq.heappush(self._running, (self._now + seconds, next(self._numbers), trial))
 
     def wait(self, seconds: float) -> list[Trial]:
@@ -144,6 +146,14 @@ def test_a_lucky_kill_becomes_a_kill_at_a_held_write_where_that_can_be_injected(
     run_search(search, FakeRunner(bug, 0), 600.0)
     assert search.best is not None
     assert ("syscall" in search.best.scenario.nemesis) == is_possible
+
+
+def test_every_trial_is_counted_for_the_candidate_that_was_chosen() -> None:
+    [only] = list_first_candidates(BASE, RUN, AFTER_THE_KILL)[:1]
+    search = ScriptSearch([only])
+    run_search(search, FakeRunner(lambda scenario: 1.0, 0), 600.0, trials_max=1)
+    assert search.best is not None and search.best.scenario is only
+    assert (search.best.runs, search.best.running) == (1, 0)
 
 
 def test_the_first_trial_has_only_the_fault_before_the_anomaly() -> None:
