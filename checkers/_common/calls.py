@@ -72,14 +72,14 @@ def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Eviden
 
 
 @contextmanager
-def add_location_to_errors(history: History, begun: Op) -> Iterator[None]:
+def add_location_to_errors(history: History, invocation: Op) -> Iterator[None]:
     """Add an operation's position in the history file to any parsing error that the `with` block raises.
 
-    `begun` is the operation's invocation. The error is raised again as a ValueError that starts with
+    The position is that of `invocation`. The error is raised again as a ValueError that starts with
     "file:line".
     """
     try:
         yield
     except (ValueError, msgspec.ValidationError) as error:
-        place = f"{history.source}:{history.line(begun.index)}"
-        raise ValueError(f"{place}: this {begun.f} cannot be checked: {error}") from error
+        place = f"{history.source}:{history.line(invocation.index)}"
+        raise ValueError(f"{place}: this {invocation.f} cannot be checked: {error}") from error

@@ -35,12 +35,12 @@ def sum_exactly(values: Collection[float]) -> Number:
     )
 
 
-def max_rounding_error(values: Collection[float], steps: int) -> Number:
-    """Return the maximum rounding error after `steps` floating-point additions, or 0 if all values are
-    integers."""
+def max_rounding_error(values: Collection[float], addition_count: int) -> Number:
+    """Return the maximum rounding error after `addition_count` floating-point additions, or 0 if all values
+    are integers."""
     if float not in set(map(type, values)):
         return 0
-    return steps * Fraction(math.ulp(max(map(abs, values))))
+    return addition_count * Fraction(math.ulp(max(map(abs, values))))
 
 
 def has_excess_digits(value: float) -> bool:

@@ -46,8 +46,8 @@ def resolve_specified_initial_values(history: History, initial: Any) -> dict[int
     return dict.fromkeys(range(len(history.keys)), initial)
 
 
-def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
-    """Return a copy of the map `initial`, with its keys converted to match the history's keys, `names`.
+def match_initial_keys(initial: Mapping[Any, Any], history_keys: Collection[Any]) -> dict[Any, Any]:
+    """Return a copy of the map `initial`, with its keys converted to match `history_keys`.
 
     `initial` may come from JSON, whose keys are always strings. So `{"1": 5}` becomes `{1: 5}` if the history
     uses the key 1 and not "1". A key is left alone if converting it would create a duplicate. Raises
@@ -56,10 +56,10 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
     found = {}
     for name, value in initial.items():
         number = int(name) if isinstance(name, str) and re.fullmatch(r"-?\d{1,18}", name) else None
-        if name not in names and number in names and number not in initial:
+        if name not in history_keys and number in history_keys and number not in initial:
             name = number
-        if name not in names:
-            known = describe.describe_type_mismatch(name, names)
+        if name not in history_keys:
+            known = describe.describe_type_mismatch(name, history_keys)
             description = describe.format_value_shortened(name)
             raise NotARegister(
                 f"there is no key {description}{known}, though it is told what that held at first"
@@ -118,13 +118,13 @@ def _find_reads_before_first_write(columns: RegisterOperations) -> NDArray[np.in
     return np.flatnonzero((columns.observed >= 0) & (columns.start < over[columns.key]))
 
 
-def get_observed_value(history: History, columns: RegisterOperations, at: int) -> Any:
-    """Return the register value that the operation at position `at` of `columns` observed.
+def get_observed_value(history: History, columns: RegisterOperations, operation: int) -> Any:
+    """Return the register value that `operation`, a position in `columns`, observed.
 
     For a read, that is its result. For a compare-and-set, it is the expected value.
     """
-    operations, row = history.operations, int(columns.row[at])
-    if columns.kind[at] >= CAS:
+    operations, row = history.operations, int(columns.row[operation])
+    if columns.kind[operation] >= CAS:
         return history.ops[int(operations.invoke[row])].value[0]
     return history.ops[int(operations.complete[row])].value
 

@@ -103,7 +103,7 @@ def to_register_columns(
     strange = [history.fs[f] for f in np.flatnonzero(used & (kind_of_f < 0)).tolist()]
     if strange:
         raise NotARegister(f"operations {', '.join(sorted(strange))}: a register has read, write and cas")
-    counts_failed = failed_cas == "observed"
+    keep_failed_cas = failed_cas == "observed"
     initial = {key: value for key, value in (initial or {}).items() if value is not None}
     selected = None
     if all(type(value) is int for value in initial.values()):
@@ -111,11 +111,11 @@ def to_register_columns(
             history,
             _swap_initial_values_with_none(history, history.values, initial),
             kind_of_f,
-            counts_failed,
+            keep_failed_cas,
         )
     if selected is None:
         selected = _build_columns(
-            history, _encode_values(history, kind_of_f, counts_failed, initial), kind_of_f, counts_failed
+            history, _encode_values(history, kind_of_f, keep_failed_cas, initial), kind_of_f, keep_failed_cas
         )
     assert selected is not None, "values that are coded are integers"
     return replace(selected, initial=initial)
@@ -139,12 +139,12 @@ def _swap_initial_values_with_none(history: History, values: Values, initial: Ma
 
 
 def _build_columns(
-    history: History, values: Values, kind_of_f: NDArray[np.int8], counts_failed: bool
+    history: History, values: Values, kind_of_f: NDArray[np.int8], keep_failed_cas: bool
 ) -> RegisterOperations | None:
     """Build the history's `RegisterOperations`, or return None if a value read or written is not an integer.
 
     `kind_of_f` maps each function's code to READ, WRITE or CAS. Failed compare-and-sets are kept only if
-    `counts_failed` is true.
+    `keep_failed_cas` is true.
     """
     from splitbrain.checkers._common import register_kernels  # Numba is slow to import
 
@@ -152,7 +152,7 @@ def _build_columns(
     keys = len(history.keys)
     selected = register_kernels.select_register_operations(
         kind_of_f, operations.f, operations.outcome, operations.key, operations.invoke, operations.complete,
-        values.kind, values.first, values.second, keys, counts_failed,
+        values.kind, values.first, values.second, keys, keep_failed_cas,
     )  # fmt: skip
     trouble, columns, total = selected[0], selected[1:8], selected[8]
     if trouble == register_kernels.NO_PAIR:
@@ -163,7 +163,7 @@ def _build_columns(
 
 
 def _encode_values(
-    history: History, kind_of_f: NDArray[np.int8], counts_failed: bool, initial: Mapping[int, Any]
+    history: History, kind_of_f: NDArray[np.int8], keep_failed_cas: bool, initial: Mapping[int, Any]
 ) -> Values:
     """Return value columns in which each value that was read or written is replaced by an integer code.
 
@@ -171,7 +171,7 @@ def _encode_values(
     """
     operations = history.operations
     kind, outcome = kind_of_f[operations.f], operations.outcome
-    counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | ((kind == CAS) & counts_failed))
+    counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | ((kind == CAS) & keep_failed_cas))
     events = np.where(kind == READ, operations.complete, operations.invoke)[counts]
     compares = kind[counts] == CAS
     olds: list[Any] = history.values_at(events)

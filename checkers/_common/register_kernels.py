@@ -27,19 +27,19 @@ def select_register_operations(
     invoke: Ints,
     complete: Ints,
     value_kind: Bytes,
-    first: Ints,
-    second: Ints,
-    keys: int,
-    failed_cas: bool,
+    first_value: Ints,
+    second_value: Ints,
+    key_count: int,
+    keep_failed_cas: bool,
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
     """Filter a history down to the operations that a register checker needs, and return them as arrays.
 
-    Failed operations are dropped, and so are reads of unknown outcome. If `failed_cas` is true, failed
+    Failed operations are dropped, and so are reads of unknown outcome. If `keep_failed_cas` is true, failed
     compare-and-sets are kept.
 
     `f`, `outcome`, `key`, `invoke` and `complete` are the columns of the history's `Operations`.
-    `value_kind`, `first` and `second` are the columns of its `Values`. `kind_of_f` maps each code in `f` to
-    READ, WRITE or CAS, and `keys` is the number of keys.
+    `value_kind`, `first_value` and `second_value` are the columns of its `Values`. `kind_of_f` maps each code
+    in `f` to READ, WRITE or CAS, and `key_count` is the number of keys.
 
     Return a status, the array fields of `RegisterOperations`, and the number of value ids. If the status is
     not NO_ERROR, the last operation in the arrays caused the error.
@@ -53,12 +53,12 @@ def select_register_operations(
     while capacity < 3 * count:
         capacity *= 2
     slots = np.full(capacity, -1, np.int32)  # id
-    value_of = np.empty(2 * count + keys, np.int64)
-    in_key = np.empty(2 * count + keys, np.int32)
-    total, size, trouble = keys, 0, NO_ERROR
+    value_of = np.empty(2 * count + key_count, np.int64)
+    in_key = np.empty(2 * count + key_count, np.int32)
+    total, size, trouble = key_count, 0, NO_ERROR
     for i in range(count):
         what = kind_of_f[f[i]]
-        if outcome[i] == FAIL and what == CAS and failed_cas:
+        if outcome[i] == FAIL and what == CAS and keep_failed_cas:
             what = FAILED_CAS
         elif outcome[i] == FAIL or (what == READ and outcome[i] != OK):
             continue
@@ -67,13 +67,13 @@ def select_register_operations(
         event = complete[i] if what == READ else invoke[i]
         row[size], kind[size], key_of[size] = i, what, key[i]
         start[size] = invoke[i]
-        finish[size] = complete[i] if outcome[i] == OK or outcome[i] == FAIL else len(first)
+        finish[size] = complete[i] if outcome[i] == OK or outcome[i] == FAIL else len(first_value)
         size += 1
         if value_kind[event] != (PAIR if what >= CAS else PLAIN):
             trouble = OTHER_VALUE if what < CAS or value_kind[event] == OTHER else NO_PAIR
             break
         for half in range(2 if what == CAS else 1):
-            value = second[event] if half else first[event]
+            value = second_value[event] if half else first_value[event]
             id_ = key[i]
             if value != NOTHING:
                 # Keep consecutive values in adjacent slots: values mostly count upwards, so memory is read in

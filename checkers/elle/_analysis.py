@@ -141,7 +141,7 @@ class Analysis:
 
 
 def analyse_transactions(
-    decider: type[BaseConsistencyModelChecker],
+    model_checker_class: type[BaseConsistencyModelChecker],
     transactions: Transactions,
     workload: Workload,
     options: Options,
@@ -149,8 +149,8 @@ def analyse_transactions(
     """Check the transactions against the consistency models in `options`, and return the anomalies found.
 
     First look for dependency cycles, and for anomalies that need no cycle, such as aborted reads. If none of
-    those is forbidden, run the check that is specific to each model. `decider` is the class that implements
-    the model-specific checks.
+    those is forbidden, run the check that is specific to each model. `model_checker_class` is the class that
+    implements the model-specific checks.
     """
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES
@@ -174,7 +174,7 @@ def analyse_transactions(
     doubts: list[str] = []
     unsure = forbidden.intersection(circles.unsure)
     if not forbidden.intersection(found):
-        decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
+        decisions = model_checker_class(history, {*found, *unsure}, circles.highest, circles.explained)
         models = dict.fromkeys(map(consistency.canonical_model_name, options.models))
         if (
             not history.dependency_count
@@ -209,8 +209,8 @@ def analyse_transactions(
     )
 
 
-def _should_infer_write_order(options: Options, count: int) -> bool:
-    """Return whether to infer the order of register writes in a history of `count` transactions.
+def _should_infer_write_order(options: Options, transaction_count: int) -> bool:
+    """Return whether to infer the order of register writes in a history of `transaction_count` transactions.
 
     The result is True for every short history. For a long history, it is True only if the models or anomalies
     in `options` cannot be checked without that order.
@@ -219,7 +219,7 @@ def _should_infer_write_order(options: Options, count: int) -> bool:
 
     methods = {rules.RULES[consistency.canonical_model_name(name)].method for name in options.models}
     return (
-        count <= orders.TRANSACTIONS_MAX
+        transaction_count <= orders.TRANSACTIONS_MAX
         or not methods.isdisjoint(("order", "other models"))
         or not consistency.forbidden_anomalies((), options.anomalies).isdisjoint(
             cycles.list_anomalies_needing_write_order()

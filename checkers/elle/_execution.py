@@ -32,35 +32,37 @@ class DatabaseState(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def _build_initial_state(
-    reads: ReadTable, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
+    reads: ReadTable, write_offsets: NDArray[np.int64], written_keys: NDArray[np.int64], key_count: int
 ) -> DatabaseState:
-    readers, unread = np.zeros(len(keys), np.int64), np.zeros(number_of_keys, np.int64)
+    readers, unread = np.zeros(len(written_keys), np.int64), np.zeros(key_count, np.int64)
     for i in range(len(reads.key)):
         writer = reads.writer[i]
         if writer < 0:
             unread[reads.key[i]] += 1
             continue
-        at = begin[writer] + np.searchsorted(keys[begin[writer] : begin[writer + 1]], reads.key[i])
-        if at < begin[writer + 1] and keys[at] == reads.key[i]:
+        at = write_offsets[writer] + np.searchsorted(
+            written_keys[write_offsets[writer] : write_offsets[writer + 1]], reads.key[i]
+        )
+        if at < write_offsets[writer + 1] and written_keys[at] == reads.key[i]:
             readers[at] += 1
-    reads_of = np.searchsorted(reads.reader, np.arange(len(begin)))
-    current = np.full(number_of_keys, -1, np.int64)
-    return DatabaseState(reads, reads_of, begin, keys, readers, current, unread)
+    reads_of = np.searchsorted(reads.reader, np.arange(len(write_offsets)))
+    current = np.full(key_count, -1, np.int64)
+    return DatabaseState(reads, reads_of, write_offsets, written_keys, readers, current, unread)
 
 
 @njit(cache=True, nogil=True)
-def _find_key_with_pending_readers(store: DatabaseState, node: int) -> int:
-    """Return a key that transaction `node` must not overwrite yet, or -1 if there is none.
+def _find_key_with_pending_readers(database: DatabaseState, transaction: int) -> int:
+    """Return a key that `transaction` must not overwrite yet, or -1 if there is none.
 
-    A key must not be overwritten while its current value in the simulated database `store` is still to be
-    read by a transaction that has not run.
+    A key must not be overwritten while its current value in the simulated `database` is still to be read by a
+    transaction that has not run.
     """
-    reads = store.reads
-    for at in range(store.begin[node], store.begin[node + 1]):
-        key = store.keys[at]
-        others = store.unread[key]
-        for i in range(store.reads_of[node], store.reads_of[node + 1]):
-            if reads.key[i] == key and reads.writer[i] == store.current[key]:
+    reads = database.reads
+    for at in range(database.begin[transaction], database.begin[transaction + 1]):
+        key = database.keys[at]
+        others = database.unread[key]
+        for i in range(database.reads_of[transaction], database.reads_of[transaction + 1]):
+            if reads.key[i] == key and reads.writer[i] == database.current[key]:
                 others -= 1
         if others > 0:
             return int(key)
@@ -69,118 +71,125 @@ def _find_key_with_pending_readers(store: DatabaseState, node: int) -> int:
 
 @njit(cache=True, nogil=True)
 def simulate_serial_execution(
-    rows: tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]],
+    adjacency_arrays: tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]],
     component: NDArray[np.int32],
     reads: ReadTable,
-    begin: NDArray[np.int64],
-    keys: NDArray[np.int64],
-    number_of_keys: int,
-    rank: NDArray[np.int64],
+    write_offsets: NDArray[np.int64],
+    written_keys: NDArray[np.int64],
+    key_count: int,
+    priority: NDArray[np.int64],
 ) -> NDArray[np.int64]:
     """Guess a serial order of the transactions by running them one at a time against a simulated database.
 
     Return the position in that order of each node of the dependency graph. The graph's first nodes are the
     transactions.
 
-    - `rows` is the graph, as `_graph.group_edges_by_source` returns it.
+    - `adjacency_arrays` is the graph, as `_graph.group_edges_by_source` returns it.
     - `component` has each node's strongly connected component. Within a component, rw edges are ignored.
-    - `reads` has the transactions' reads. Transaction t writes the keys `keys[begin[t]:begin[t + 1]]`.
-    - `rank` has each node's priority, as a permutation of 0, 1, and so on.
+    - `reads` has the transactions' reads. Transaction t writes the keys
+      `written_keys[write_offsets[t]:write_offsets[t + 1]]`.
+    - `priority` has each node's priority, as a permutation of 0, 1, and so on.
 
     A node is ready once its predecessors have run, and so have all readers of the values that it overwrites.
     The ready node with the lowest rank runs next. If no node is ready, the lowest-ranked node that had to
     wait for readers runs, or else the lowest-ranked remaining node.
     """
-    first, to, how = rows
-    nodes, transactions = len(first) - 1, len(begin) - 1
+    edge_offsets, targets, edge_types = adjacency_arrays
+    nodes, transactions = len(edge_offsets) - 1, len(write_offsets) - 1
     waits_for = np.zeros(nodes, np.int64)
     for v in range(nodes):
-        for i in range(first[v], first[v + 1]):
-            if how[i] % KINDS != RW or component[v] != component[to[i]]:
-                waits_for[to[i]] += 1
+        for i in range(edge_offsets[v], edge_offsets[v + 1]):
+            if edge_types[i] % KINDS != RW or component[v] != component[targets[i]]:
+                waits_for[targets[i]] += 1
     by_rank = np.empty(nodes, np.int64)
-    by_rank[rank] = np.arange(nodes)
-    store = _build_initial_state(reads, begin, keys, number_of_keys)
+    by_rank[priority] = np.arange(nodes)
+    database = _build_initial_state(reads, write_offsets, written_keys, key_count)
     # per key, a list of the transactions that wait to overwrite it
-    held = np.full(number_of_keys, -1, np.int64)
-    following = np.full(nodes, -1, np.int64)
-    turn = np.full(nodes, -1, np.int64)
-    ready = [np.int64(0) for _ in range(0)]
+    first_blocked_writer = np.full(key_count, -1, np.int64)
+    next_blocked_writer = np.full(nodes, -1, np.int64)
+    serial_position = np.full(nodes, -1, np.int64)
+    ready_heap = [np.int64(0) for _ in range(0)]
     late = [np.int64(0) for _ in range(0)]
     for node in range(nodes):
         if waits_for[node] == 0:
-            heappush(ready, rank[node])
+            heappush(ready_heap, priority[node])
     number = next_rank = 0
     while number < nodes:
-        forced = len(ready) == 0
+        forced = len(ready_heap) == 0
         if not forced:
-            node = by_rank[heappop(ready)]
+            node = by_rank[heappop(ready_heap)]
         elif len(late) > 0:
             node = by_rank[heappop(late)]
         else:
             node = by_rank[next_rank]
             next_rank += 1
-        if turn[node] >= 0:
+        if serial_position[node] >= 0:
             continue
         if node < transactions and not forced:
-            too_early = _find_key_with_pending_readers(store, node)
+            too_early = _find_key_with_pending_readers(database, node)
             if too_early >= 0:
-                following[node], held[too_early] = held[too_early], node
-                heappush(late, rank[node])
+                next_blocked_writer[node], first_blocked_writer[too_early] = (
+                    first_blocked_writer[too_early],
+                    node,
+                )
+                heappush(late, priority[node])
                 continue
-        turn[node] = number
+        serial_position[node] = number
         number += 1
         if node < transactions:
-            _execute_transaction(store, node, held, following, rank, ready)
-        for i in range(first[node], first[node + 1]):
-            if how[i] % KINDS != RW or component[node] != component[to[i]]:
-                waits_for[to[i]] -= 1
-                if waits_for[to[i]] == 0:
-                    heappush(ready, rank[to[i]])
-    return turn
+            _execute_transaction(
+                database, node, first_blocked_writer, next_blocked_writer, priority, ready_heap
+            )
+        for i in range(edge_offsets[node], edge_offsets[node + 1]):
+            if edge_types[i] % KINDS != RW or component[node] != component[targets[i]]:
+                waits_for[targets[i]] -= 1
+                if waits_for[targets[i]] == 0:
+                    heappush(ready_heap, priority[targets[i]])
+    return serial_position
 
 
 @njit(cache=True, nogil=True)
 def _execute_transaction(
-    store: DatabaseState,
-    node: int,
-    held: NDArray[np.int64],
-    following: NDArray[np.int64],
-    rank: NDArray[np.int64],
-    ready: list[np.int64],
+    database: DatabaseState,
+    transaction: int,
+    first_blocked_writer: NDArray[np.int64],
+    next_blocked_writer: NDArray[np.int64],
+    priority: NDArray[np.int64],
+    ready_heap: list[np.int64],
 ) -> None:
-    """Apply the reads and writes of transaction `node` to the simulated database `store`.
+    """Apply the reads and writes of `transaction` to the simulated `database`.
 
     This may unblock transactions that are waiting to overwrite a key. They are unblocked once the key's value
     has at most one reader left.
 
-    The waiting transactions form a linked list: `held[key]` is the first, and `following[t]` comes after t.
-    Unblocking t pushes its priority, `rank[t]`, onto the heap `ready`.
+    The waiting transactions form a linked list: `first_blocked_writer[key]` is the first, and
+    `next_blocked_writer[t]` comes after t. Unblocking t pushes its priority, `priority[t]`, onto
+    `ready_heap`.
     """
-    reads = store.reads
-    for i in range(store.reads_of[node], store.reads_of[node + 1]):
+    reads = database.reads
+    for i in range(database.reads_of[transaction], database.reads_of[transaction + 1]):
         key = reads.key[i]
-        if reads.writer[i] == store.current[key]:
-            store.unread[key] -= 1
-            if store.unread[key] <= 1:
-                _unblock_writers_of_key(key, held, following, rank, ready)
-    for at in range(store.begin[node], store.begin[node + 1]):
-        key = store.keys[at]
-        store.current[key], store.unread[key] = node, store.readers[at]
-        if store.readers[at] <= 1:
-            _unblock_writers_of_key(key, held, following, rank, ready)
+        if reads.writer[i] == database.current[key]:
+            database.unread[key] -= 1
+            if database.unread[key] <= 1:
+                _unblock_writers_of_key(key, first_blocked_writer, next_blocked_writer, priority, ready_heap)
+    for at in range(database.begin[transaction], database.begin[transaction + 1]):
+        key = database.keys[at]
+        database.current[key], database.unread[key] = transaction, database.readers[at]
+        if database.readers[at] <= 1:
+            _unblock_writers_of_key(key, first_blocked_writer, next_blocked_writer, priority, ready_heap)
 
 
 @njit(cache=True, nogil=True)
 def _unblock_writers_of_key(
     key: int,
-    held: NDArray[np.int64],
-    following: NDArray[np.int64],
-    rank: NDArray[np.int64],
-    ready: list[np.int64],
+    first_blocked_writer: NDArray[np.int64],
+    next_blocked_writer: NDArray[np.int64],
+    priority: NDArray[np.int64],
+    ready_heap: list[np.int64],
 ) -> None:
-    node = held[key]
-    held[key] = -1
+    node = first_blocked_writer[key]
+    first_blocked_writer[key] = -1
     while node >= 0:
-        heappush(ready, rank[node])
-        node = following[node]
+        heappush(ready_heap, priority[node])
+        node = next_blocked_writer[node]

@@ -56,8 +56,8 @@ def allocate_anomaly_table() -> NonCycleAnomalyTable:
 
 
 @njit(cache=True, nogil=True)
-def record_anomaly(findings: NonCycleAnomalyTable, kind: int, micro: int, other: int) -> None:
+def record_anomaly(findings: NonCycleAnomalyTable, kind: int, micro_op: int, related_index: int) -> None:
     if findings.counts[kind] < EXAMPLES_MAX:
-        findings.shown[kind, findings.counts[kind], 0] = micro
-        findings.shown[kind, findings.counts[kind], 1] = other
+        findings.shown[kind, findings.counts[kind], 0] = micro_op
+        findings.shown[kind, findings.counts[kind], 1] = related_index
     findings.counts[kind] += 1

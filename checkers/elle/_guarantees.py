@@ -60,24 +60,26 @@ class VersionConstraints(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def find_version_constraints(
-    begin: NDArray[np.int64],
-    happened: NDArray[np.bool_],
-    writes: NDArray[np.bool_],
-    place: NDArray[np.int64],
+    transaction_offsets: NDArray[np.int64],
+    is_committed: NDArray[np.bool_],
+    is_write: NDArray[np.bool_],
+    client_key_id: NDArray[np.int64],
     key: NDArray[np.int64],
     observed: ObservedVersions,
 ) -> VersionConstraints:
-    places, micros = place.max() + 1, len(place)
+    client_key_count, micros = client_key_id.max() + 1, len(client_key_id)
     source, target = np.empty(3 * micros, np.int64), np.empty(3 * micros, np.int64)
     why = np.empty(3 * micros, np.int8)
     before, after = np.empty(3 * micros, np.int64), np.empty(3 * micros, np.int64)
     used = 0
-    last = np.full(places, -1, np.int64)
-    read = np.full(places, -1, np.int64)
-    for t in range(len(happened)):
-        for i in range(begin[t], begin[t + 1] if happened[t] else begin[t]):
-            s = place[i]
-            if writes[i]:
+    last = np.full(client_key_count, -1, np.int64)
+    read = np.full(client_key_count, -1, np.int64)
+    for t in range(len(is_committed)):
+        for i in range(
+            transaction_offsets[t], transaction_offsets[t + 1] if is_committed[t] else transaction_offsets[t]
+        ):
+            s = client_key_id[i]
+            if is_write[i]:
                 if last[s] >= 0:
                     source[used], target[used], why[used] = last[s], i, OWN
                     before[used], after[used] = last[s], i
@@ -96,10 +98,12 @@ def find_version_constraints(
                         before[used], after[used] = past, i
                         used += 1
             read[s] = i
-    wrote = np.full(places, -1, np.int64)  # per place, the oldest version that the client writes later
+    wrote = np.full(
+        client_key_count, -1, np.int64
+    )  # per place, the oldest version that the client writes later
     for i in range(micros - 1, -1, -1):
-        s = place[i]
-        if writes[i]:
+        s = client_key_id[i]
+        if is_write[i]:
             if wrote[s] < 0 or observed.rank[i] <= observed.rank[wrote[s]]:
                 wrote[s] = i
         elif observed.left[i] >= 0 and wrote[s] >= 0:
@@ -116,41 +120,41 @@ def find_version_constraints(
 
 @njit(cache=True, nogil=True)
 def find_reads_with_vanished_elements(
-    reads: NDArray[np.bool_],
-    appends: NDArray[np.bool_],
-    place: NDArray[np.int64],
+    is_read: NDArray[np.bool_],
+    is_append: NDArray[np.bool_],
+    client_key_id: NDArray[np.int64],
     value: NDArray[np.int64],
-    low: NDArray[np.int64],
-    high: NDArray[np.int64],
+    list_start: NDArray[np.int64],
+    list_end: NDArray[np.int64],
     elements: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     """Find the list reads that lack an element which the same client appended or read earlier.
 
-    All arguments but `elements` have one entry per micro-operation. `reads` and `appends` are masks, and
-    `place` numbers the (client, key) pairs. An append i adds `value[i]`, and a read i returned
-    `elements[low[i]:high[i]]`.
+    All arguments but `elements` have one entry per micro-operation. `is_read` and `is_append` are masks, and
+    `client_key_id` numbers the (client, key) pairs. An append i adds `value[i]`, and a read i returned
+    `elements[list_start[i]:list_end[i]]`.
 
     Return the arrays (missed_append, missed_read). If read i lacks the element of the client's append a, then
     `missed_append[i]` is a. If it lacks an element of the client's previous read r, then `missed_read[i]` is
     r. All other entries are -1.
     """
-    places, micros = place.max() + 1, len(place)
+    client_key_count, micros = client_key_id.max() + 1, len(client_key_id)
     missed_append, missed_read = np.full(micros, -1, np.int64), np.full(micros, -1, np.int64)
-    last_append, last_read = np.full(places, -1, np.int64), np.full(places, -1, np.int64)
+    last_append, last_read = np.full(client_key_count, -1, np.int64), np.full(client_key_count, -1, np.int64)
     previous_append = np.full(micros, -1, np.int64)
     for i in range(micros):
-        s = place[i]
-        if appends[i]:
+        s = client_key_id[i]
+        if is_append[i]:
             previous_append[i], last_append[s] = last_append[s], i
-        elif reads[i]:
-            shown = set(elements[low[i] : high[i]])
+        elif is_read[i]:
+            shown = set(elements[list_start[i] : list_end[i]])
             append = last_append[s]
             while append >= 0 and value[append] in shown:
                 append = previous_append[append]
             missed_append[i] = append
             past, last_read[s] = last_read[s], i
             if past >= 0:
-                for element in elements[low[past] : high[past]]:
+                for element in elements[list_start[past] : list_end[past]]:
                     if element not in shown:
                         missed_read[i] = past
     return missed_append, missed_read

@@ -59,28 +59,28 @@ class TransactionChains(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def partition_by_real_time(
-    events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]
+    event_count: int, invoke: NDArray[np.int64], complete: NDArray[np.int64]
 ) -> TransactionChains:
     """Partition the transactions into as few sequences (chains) as possible.
 
-    The transactions of one chain do not overlap in time. The history has `events` events. Transaction t
-    begins at the event `invoke[t]`, or is left out if that is -1. It ends at the event `over[t]`, which is -1
-    if its end is unknown.
+    The transactions of one chain do not overlap in time. The history has `event_count` events. Transaction t
+    begins at the event `invoke[t]`, or is left out if that is -1. It ends at the event `complete[t]`, which
+    is -1 if its end is unknown.
     """
-    begins = np.full(events, -1, np.int32)
+    begins = np.full(event_count, -1, np.int32)
     following = np.full(len(invoke), -1, np.int32)  # a linked list of the transactions that end at one event
-    ends = np.full(events, -1, np.int32)
+    ends = np.full(event_count, -1, np.int32)
     for t in range(len(invoke)):
         if invoke[t] >= 0:
             begins[invoke[t]] = t
-            if over[t] >= 0:
-                following[t] = ends[over[t]]
-                ends[over[t]] = t
+            if complete[t] >= 0:
+                following[t] = ends[complete[t]]
+                ends[complete[t]] = t
     chain = np.full(len(invoke), -1, np.int32)
     position = np.zeros(len(invoke), np.int32)
     free = np.empty(len(invoke), np.int32)  # the last transactions of the chains that can be extended
     idle = count = 0
-    for event in range(events):
+    for event in range(event_count):
         t = ends[event]
         while t >= 0:
             free[idle] = t
@@ -101,51 +101,56 @@ def partition_by_real_time(
 
 @njit(cache=True, nogil=True)
 def partition_by_process(
-    process: NDArray[np.int64], did: NDArray[np.bool_], processes: int
+    process: NDArray[np.int64], is_committed: NDArray[np.bool_], process_count: int
 ) -> TransactionChains:
     chain = np.full(len(process), -1, np.int32)
     position = np.zeros(len(process), np.int32)
-    length = np.zeros(processes, np.int32)
+    length = np.zeros(process_count, np.int32)
     for t in range(len(process)):
-        if did[t]:
+        if is_committed[t]:
             chain[t] = process[t]
             position[t] = length[process[t]]
             length[process[t]] += 1
-    return TransactionChains(chain, position, processes)
+    return TransactionChains(chain, position, process_count)
 
 
 @njit(cache=True, nogil=True)
 def partition_into_paths(
-    first: NDArray[np.int64],
-    to: NDArray[np.int32],
-    how: NDArray[np.int8],
-    allowed: NDArray[np.bool_],
+    edge_offsets: NDArray[np.int64],
+    targets: NDArray[np.int32],
+    edge_types: NDArray[np.int8],
+    allowed_edge_types: NDArray[np.bool_],
     component: NDArray[np.int32],
-    lonely: NDArray[np.bool_],
-    transactions: int,
+    is_on_no_cycle: NDArray[np.bool_],
+    transaction_count: int,
 ) -> TransactionChains:
     """Partition the transactions into sequences (chains), each of which is a path in the dependency graph.
 
-    `first`, `to` and `how` are the graph, as `_graph.group_edges_by_source` returns it, and its first
-    `transactions` nodes are the transactions. A path uses only the edge types in the mask `allowed`.
-    `component` numbers the strongly connected components in reverse topological order. Only the transactions
-    in the mask `lonely`, which must be on no cycle, are put into chains.
+    `edge_offsets`, `targets` and `edge_types` are the graph, as `_graph.group_edges_by_source` returns it,
+    and its first `transaction_count` nodes are the transactions. A path uses only the edge types in the mask
+    `allowed_edge_types`. `component` numbers the strongly connected components in reverse topological order.
+    Only the transactions in the mask `is_on_no_cycle`, which must be on no cycle, are put into chains.
 
     The algorithm is greedy: it extends each chain by the first successor that is not yet in a chain.
     """
     order = np.argsort(-component)
-    chain = np.full(transactions, -1, np.int32)
-    position = np.zeros(transactions, np.int32)
+    chain = np.full(transaction_count, -1, np.int32)
+    position = np.zeros(transaction_count, np.int32)
     count = 0
     for v in order:
-        if v >= transactions or not lonely[v]:
+        if v >= transaction_count or not is_on_no_cycle[v]:
             continue
         if chain[v] < 0:
             chain[v] = count
             count += 1
-        for i in range(first[v], first[v + 1]):
-            w = to[i]
-            if allowed[how[i]] and w < transactions and lonely[w] and chain[w] < 0:
+        for i in range(edge_offsets[v], edge_offsets[v + 1]):
+            w = targets[i]
+            if (
+                allowed_edge_types[edge_types[i]]
+                and w < transaction_count
+                and is_on_no_cycle[w]
+                and chain[w] < 0
+            ):
                 chain[w] = chain[v]
                 position[w] = position[v] + 1
                 break
@@ -161,29 +166,29 @@ class TopologicallySortedGraph(NamedTuple):
     The nodes of one strongly connected component are adjacent in that order.
     """
 
-    first: NDArray[np.int64]
-    to: NDArray[np.int32]
-    how: NDArray[np.int8]
-    allowed: NDArray[np.bool_]
+    edge_offsets: NDArray[np.int64]
+    targets: NDArray[np.int32]
+    edge_types: NDArray[np.int8]
+    allowed_edge_types: NDArray[np.bool_]
     component: NDArray[np.int32]
     order: NDArray[np.int64]
     """The nodes sorted by component, with successors before their predecessors."""
 
 
 @njit(cache=True, nogil=True)
-def fill_successor_clocks(
-    walk: TopologicallySortedGraph, chains: TransactionChains, block: int, clock: NDArray[np.int32]
+def compute_successor_vector_clocks(
+    graph: TopologicallySortedGraph, chains: TransactionChains, first_chain: int, clocks: NDArray[np.int32]
 ) -> None:
-    """Compute a vector clock for each node of the graph `walk`, to say which transactions follow it.
+    """Compute a vector clock for each node of `graph`, to say which transactions follow it.
 
     `chains` partitions the transactions into ordered sequences. One call handles the chains from number
-    `block` on, one per column of the output array `clock`. `clock[v, c]` becomes the position, in chain
-    `block + c`, of the earliest transaction that node v can reach, or NEVER if there is none. A node reaches
-    itself.
+    `first_chain` on, one per column of the output array `clocks`. `clocks[v, c]` becomes the position, in
+    chain `first_chain + c`, of the earliest transaction that node v can reach, or NEVER if there is none. A
+    node reaches itself.
     """
-    first, to, component, order = walk.first, walk.to, walk.component, walk.order
-    width = clock.shape[1]
-    clock[:] = NEVER
+    edge_offsets, targets, component, order = graph.edge_offsets, graph.targets, graph.component, graph.order
+    width = clocks.shape[1]
+    clocks[:] = NEVER
     low = 0
     while low < len(order):
         high = low + 1
@@ -192,34 +197,34 @@ def fill_successor_clocks(
         own = order[low]  # the nodes of one component share a clock
         for n in range(low, high):
             v = order[n]
-            for i in range(first[v], first[v + 1]):
-                if walk.allowed[walk.how[i]]:
-                    w = to[i]
+            for i in range(edge_offsets[v], edge_offsets[v + 1]):
+                if graph.allowed_edge_types[graph.edge_types[i]]:
+                    w = targets[i]
                     for c in range(width):
-                        clock[own, c] = min(clock[own, c], clock[w, c])
+                        clocks[own, c] = min(clocks[own, c], clocks[w, c])
             if v < len(chains.chain):
-                c = chains.chain[v] - block
+                c = chains.chain[v] - first_chain
                 if 0 <= c < width:
-                    clock[own, c] = min(clock[own, c], chains.position[v])
+                    clocks[own, c] = min(clocks[own, c], chains.position[v])
         for n in range(low + 1, high):
-            clock[order[n]] = clock[own]
+            clocks[order[n]] = clocks[own]
         low = high
 
 
 @njit(cache=True, nogil=True)
-def fill_predecessor_clocks(
-    walk: TopologicallySortedGraph, chains: TransactionChains, block: int, clock: NDArray[np.int32]
+def compute_predecessor_vector_clocks(
+    graph: TopologicallySortedGraph, chains: TransactionChains, first_chain: int, clocks: NDArray[np.int32]
 ) -> None:
-    """Compute a vector clock for each node of the graph `walk`, to say which transactions precede it.
+    """Compute a vector clock for each node of `graph`, to say which transactions precede it.
 
     `chains` partitions the transactions into ordered sequences. One call handles the chains from number
-    `block` on, one per column of the output array `clock`. `clock[v, c]` becomes the position, in chain
-    `block + c`, of the latest transaction that can reach node v, or -1 if there is none. A node reaches
-    itself.
+    `first_chain` on, one per column of the output array `clocks`. `clocks[v, c]` becomes the position, in
+    chain `first_chain + c`, of the latest transaction that can reach node v, or -1 if there is none. A node
+    reaches itself.
     """
-    first, to, component, order = walk.first, walk.to, walk.component, walk.order
-    width = clock.shape[1]
-    clock[:] = -1
+    edge_offsets, targets, component, order = graph.edge_offsets, graph.targets, graph.component, graph.order
+    width = clocks.shape[1]
+    clocks[:] = -1
     high = len(order)
     while high > 0:
         low = high - 1
@@ -229,19 +234,19 @@ def fill_predecessor_clocks(
         for n in range(low, high):
             v = order[n]
             for c in range(width):
-                clock[own, c] = max(clock[own, c], clock[v, c])
+                clocks[own, c] = max(clocks[own, c], clocks[v, c])
             if v < len(chains.chain):
-                c = chains.chain[v] - block
+                c = chains.chain[v] - first_chain
                 if 0 <= c < width:
-                    clock[own, c] = max(clock[own, c], chains.position[v])
+                    clocks[own, c] = max(clocks[own, c], chains.position[v])
         for n in range(low, high):
             v = order[n]
-            clock[v] = clock[own]
-            for i in range(first[v], first[v + 1]):
-                if walk.allowed[walk.how[i]]:
-                    w = to[i]
+            clocks[v] = clocks[own]
+            for i in range(edge_offsets[v], edge_offsets[v + 1]):
+                if graph.allowed_edge_types[graph.edge_types[i]]:
+                    w = targets[i]
                     for c in range(width):
-                        clock[w, c] = max(clock[w, c], clock[own, c])
+                        clocks[w, c] = max(clocks[w, c], clocks[own, c])
         high = low
 
 
@@ -267,30 +272,35 @@ class WritersByKey(NamedTuple):
 
 
 def group_writers_by_key(
-    of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: TransactionChains
+    writer: NDArray[np.int32],
+    key: NDArray[np.int64],
+    key_count: int,
+    transaction_count: int,
+    chains: TransactionChains,
 ) -> WritersByKey:
     """Build an index of the transactions that write each key.
 
-    The input has one row per write: transaction `of[i]` wrote `key[i]`. `keys` and `transactions` are the
-    total numbers of each. `chains` partitions the transactions into ordered sequences, and the index groups
-    each key's writers by their sequence. Transactions that are in no sequence are left out.
+    The input has one row per write: transaction `writer[i]` wrote `key[i]`. `key_count` and
+    `transaction_count` are the total numbers of each. `chains` partitions the transactions into ordered
+    sequences, and the index groups each key's writers by their sequence. Transactions that are in no sequence
+    are left out.
     """
-    kept = chains.chain[of] >= 0
-    of, key = of[kept], key[kept]
+    kept = chains.chain[writer] >= 0
+    writer, key = writer[kept], key[kept]
     number = max(chains.number, 1)
-    row = key * number + chains.chain[of]
-    order = np.lexsort((chains.position[of], row))
+    row = key * number + chains.chain[writer]
+    order = np.lexsort((chains.position[writer], row))
     row = row[order]
     starts = np.flatnonzero(np.diff(row, prepend=-1))
-    begin = np.searchsorted(of, np.arange(transactions + 1))
+    begin = np.searchsorted(writer, np.arange(transaction_count + 1))
     return WritersByKey(
-        segments=np.searchsorted(row[starts] // number, np.arange(keys + 1)),
+        segments=np.searchsorted(row[starts] // number, np.arange(key_count + 1)),
         chain=(row[starts] % number).astype(np.int32),
         first=np.append(starts, len(row)).astype(np.int64),
-        transaction=of[order],
-        position=chains.position[of[order]],
+        transaction=writer[order],
+        position=chains.position[writer[order]],
         begin=begin.astype(np.int64),
-        keys=key[np.lexsort((key, of))],
+        keys=key[np.lexsort((key, writer))],
     )
 
 
@@ -318,10 +328,10 @@ class InferredEdges(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _have_common_written_key(writers: WritersByKey, one: int, other: int) -> bool:
+def _have_common_written_key(writers: WritersByKey, transaction: int, other_transaction: int) -> bool:
     """Return whether two transactions write a common key."""
-    i, j = writers.begin[one], writers.begin[other]
-    while i < writers.begin[one + 1] and j < writers.begin[other + 1]:
+    i, j = writers.begin[transaction], writers.begin[other_transaction]
+    while i < writers.begin[transaction + 1] and j < writers.begin[other_transaction + 1]:
         if writers.keys[i] == writers.keys[j]:
             return True
         if writers.keys[i] < writers.keys[j]:
@@ -333,41 +343,42 @@ def _have_common_written_key(writers: WritersByKey, one: int, other: int) -> boo
 
 @njit(cache=True, nogil=True)
 def infer_rw_edges(
-    reads: ReadTable, writers: WritersByKey, chains: TransactionChains, lonely: NDArray[np.bool_], block: int,
-    clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
-    inferred: InferredEdges, used: int,
+    reads: ReadTable, writers: WritersByKey, chains: TransactionChains, is_on_no_cycle: NDArray[np.bool_],
+    first_chain: int, clocks: NDArray[np.int32], previous_clock_sums: NDArray[np.int64], edge_type: int,
+    assumed_isolation: int, inferred: InferredEdges, edge_count: int,
 ) -> int:  # fmt: skip
     """Infer anti-dependencies: a reader precedes the transactions that overwrite the value it read.
 
     That is, if R read W's value of a key, and W precedes another writer W2 of that key, then R precedes W2.
-    Append each such edge from R to W2 to `inferred`, unless the graph already implies it. `used` is the
+    Append each such edge from R to W2 to `inferred`, unless the graph already implies it. `edge_count` is the
     number of edges in `inferred`. Return the new number.
 
     - `reads` has the reads to examine, and `writers` the writers of each key.
-    - `lonely` is a mask of the transactions that are on no cycle. All others are skipped.
-    - `clock` says which transactions follow which. It comes from `fill_successor_clocks`, called with the
-      same `chains` and `block`.
-    - `sums` has the row sums of `clock` from the previous call, or NO_SUM, and is updated. A read is skipped
-      if its writer's row is unchanged.
-    - `kind` is the type of the new edges, RW or WW. A WW edge is added only if R and W2 write a common key.
-    - `premise` is the isolation level that the inference assumes. It is recorded in the edges that depend on
-      it.
+    - `is_on_no_cycle` is a mask of the transactions that are on no cycle. All others are skipped.
+    - `clocks` says which transactions follow which. It comes from `compute_successor_vector_clocks`, called
+      with the same `chains` and `first_chain`.
+    - `previous_clock_sums` has the row sums of `clocks` from the previous call, or NO_SUM, and is updated. A
+      read is skipped if its writer's row is unchanged.
+    - `edge_type` is the type of the new edges, RW or WW. A WW edge is added only if R and W2 write a common
+      key.
+    - `assumed_isolation` is the isolation level that the inference assumes. It is recorded in the edges that
+      depend on it.
     """
-    now = sum_clock_rows(clock)
+    clock_sums = sum_clock_rows(clocks)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
-        unchanged = writer >= 0 and now[writer] == sums[writer]
-        if unchanged or not lonely[reader] or (writer >= 0 and not lonely[writer]):
+        unchanged = writer >= 0 and clock_sums[writer] == previous_clock_sums[writer]
+        if unchanged or not is_on_no_cycle[reader] or (writer >= 0 and not is_on_no_cycle[writer]):
             continue
         k = reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
-        for s in range(begin + np.searchsorted(writers.chain[begin:end], block), end):
+        for s in range(begin + np.searchsorted(writers.chain[begin:end], first_chain), end):
             chain = writers.chain[s]
-            if chain >= block + clock.shape[1]:
+            if chain >= first_chain + clocks.shape[1]:
                 break
             since = np.int32(0)
             if writer >= 0:
-                since = clock[writer, chain - block]
+                since = clocks[writer, chain - first_chain]
                 if chain == chains.chain[writer]:
                     since = chains.position[writer] + 1
             low, high = writers.first[s], writers.first[s + 1]
@@ -375,56 +386,56 @@ def infer_rw_edges(
             if at == high:
                 continue
             other = writers.transaction[at]
-            known = clock[reader, chain - block] <= writers.position[at]
-            if known or other == reader or not lonely[other] or used == len(inferred.source):
+            known = clocks[reader, chain - first_chain] <= writers.position[at]
+            if known or other == reader or not is_on_no_cycle[other] or edge_count == len(inferred.source):
                 continue
-            if kind != RW and not _have_common_written_key(writers, reader, other):
+            if edge_type != RW and not _have_common_written_key(writers, reader, other):
                 continue
-            inferred.source[used], inferred.target[used] = reader, other
-            certain = writer < 0 and kind == RW
-            inferred.edge[used] = kind + KINDS * (NONE if certain else premise)
-            inferred.read[used] = reads.micro[i]
-            used += 1
-    if used < len(inferred.source):
-        sums[:] = now
+            inferred.source[edge_count], inferred.target[edge_count] = reader, other
+            certain = writer < 0 and edge_type == RW
+            inferred.edge[edge_count] = edge_type + KINDS * (NONE if certain else assumed_isolation)
+            inferred.read[edge_count] = reads.micro[i]
+            edge_count += 1
+    if edge_count < len(inferred.source):
+        previous_clock_sums[:] = clock_sums
     else:
-        sums[:] = NO_SUM
-    return used
+        previous_clock_sums[:] = NO_SUM
+    return edge_count
 
 
 @njit(cache=True, nogil=True)
 def infer_ww_edges(
-    reads: ReadTable, writers: WritersByKey, chains: TransactionChains, lonely: NDArray[np.bool_], block: int,
-    clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
-    inferred: InferredEdges, used: int,
+    reads: ReadTable, writers: WritersByKey, chains: TransactionChains, is_on_no_cycle: NDArray[np.bool_],
+    first_chain: int, clocks: NDArray[np.int32], previous_clock_sums: NDArray[np.int64], edge_type: int,
+    assumed_isolation: int, inferred: InferredEdges, edge_count: int,
 ) -> int:  # fmt: skip
     """Infer the order of writes: the write that a reader saw is the newest of those that precede the reader.
 
     That is, if R read W's value of a key, and another writer W2 of that key precedes R, then W2 precedes W.
-    Append each such edge from W2 to W to `inferred`, unless the graph already implies it. `used` is the
+    Append each such edge from W2 to W to `inferred`, unless the graph already implies it. `edge_count` is the
     number of edges in `inferred`. Return the new number.
 
     - `reads` has the reads to examine, and `writers` the writers of each key.
-    - `lonely` is a mask of the transactions that are on no cycle. All others are skipped.
-    - `clock` says which transactions precede which. It comes from `fill_predecessor_clocks`, called with the
-      same `chains` and `block`.
-    - `sums` has the row sums of `clock` from the previous call, or NO_SUM, and is updated. A read is skipped
-      if its reader's row is unchanged.
-    - `kind` is the type of the new edges, and `premise` the isolation level that they assume.
+    - `is_on_no_cycle` is a mask of the transactions that are on no cycle. All others are skipped.
+    - `clocks` says which transactions precede which. It comes from `compute_predecessor_vector_clocks`,
+      called with the same `chains` and `first_chain`.
+    - `previous_clock_sums` has the row sums of `clocks` from the previous call, or NO_SUM, and is updated. A
+      read is skipped if its reader's row is unchanged.
+    - `edge_type` is the type of the new edges, and `assumed_isolation` the isolation level that they assume.
     """
-    now = sum_clock_rows(clock)
+    clock_sums = sum_clock_rows(clocks)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
-        unchanged = now[reader] == sums[reader]
-        if unchanged or writer < 0 or not lonely[reader] or not lonely[writer]:
+        unchanged = clock_sums[reader] == previous_clock_sums[reader]
+        if unchanged or writer < 0 or not is_on_no_cycle[reader] or not is_on_no_cycle[writer]:
             continue
         k = reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
-        for s in range(begin + np.searchsorted(writers.chain[begin:end], block), end):
+        for s in range(begin + np.searchsorted(writers.chain[begin:end], first_chain), end):
             chain = writers.chain[s]
-            if chain >= block + clock.shape[1]:
+            if chain >= first_chain + clocks.shape[1]:
                 break
-            until = clock[reader, chain - block]
+            until = clocks[reader, chain - first_chain]
             if chain == chains.chain[reader]:
                 until = chains.position[reader] - 1
             low, high = writers.first[s], writers.first[s + 1]
@@ -432,31 +443,31 @@ def infer_ww_edges(
             if at < low:
                 continue
             other = writers.transaction[at]
-            known = clock[writer, chain - block] >= writers.position[at]
-            if known or other == writer or not lonely[other] or used == len(inferred.source):
+            known = clocks[writer, chain - first_chain] >= writers.position[at]
+            if known or other == writer or not is_on_no_cycle[other] or edge_count == len(inferred.source):
                 continue
-            inferred.source[used], inferred.target[used] = other, writer
-            inferred.edge[used] = kind + KINDS * premise
-            inferred.read[used] = reads.micro[i]
-            used += 1
-    if used < len(inferred.source):
-        sums[:] = now
+            inferred.source[edge_count], inferred.target[edge_count] = other, writer
+            inferred.edge[edge_count] = edge_type + KINDS * assumed_isolation
+            inferred.read[edge_count] = reads.micro[i]
+            edge_count += 1
+    if edge_count < len(inferred.source):
+        previous_clock_sums[:] = clock_sums
     else:
-        sums[:] = NO_SUM
-    return used
+        previous_clock_sums[:] = NO_SUM
+    return edge_count
 
 
 @njit(cache=True, nogil=True)
-def sum_clock_rows(clock: NDArray[np.int32]) -> NDArray[np.int64]:
+def sum_clock_rows(clocks: NDArray[np.int32]) -> NDArray[np.int64]:
     """Return the sum of each row of a matrix of vector clocks, as a cheap way to detect changes.
 
     As edges are added to the graph, a clock's entries only rise or only fall. So a row is unchanged if its
     sum is unchanged.
     """
-    sums = np.zeros(len(clock), np.int64)
-    for v in range(len(clock)):
-        for c in range(clock.shape[1]):
-            sums[v] += clock[v, c]
+    sums = np.zeros(len(clocks), np.int64)
+    for v in range(len(clocks)):
+        for c in range(clocks.shape[1]):
+            sums[v] += clocks[v, c]
     return sums
 
 

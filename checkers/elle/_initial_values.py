@@ -73,10 +73,10 @@ def apply_initial_values(
     by_key = np.full(len(transactions.keys), NIL)
     by_key[list(first)] = list(first.values())
     key, value = transactions.key, transactions.value
-    held = (value == by_key[key]) & (value != NIL)
-    _reject_writes_of_initial_values(transactions, held)
+    has_initial_value = (value == by_key[key]) & (value != NIL)
+    _reject_writes_of_initial_values(transactions, has_initial_value)
     reads = transactions.kind == READ
-    value = np.where(held, NIL, np.where(reads & (value == NIL), by_key[key], value))
+    value = np.where(has_initial_value, NIL, np.where(reads & (value == NIL), by_key[key], value))
     return replace(transactions, value=value, initial=first)
 
 
@@ -104,13 +104,15 @@ def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transac
     return replace(transactions, low=low, high=high, elements=np.array(elements, np.int64), lists=first)
 
 
-def _reject_writes_of_initial_values(transactions: Transactions, held: NDArray[np.bool_]) -> None:
+def _reject_writes_of_initial_values(
+    transactions: Transactions, has_initial_value: NDArray[np.bool_]
+) -> None:
     """Raise BrokenHistory if a transaction that did not fail writes a key's initial value to that key.
 
-    `held` is a mask of the reads and writes whose value is their key's initial value.
+    `has_initial_value` is a mask of the reads and writes whose value is their key's initial value.
     """
     failed = (transactions.outcome == FAIL)[transactions.owning_transactions]
-    for micro in np.flatnonzero(held & (transactions.kind != READ) & ~failed)[:1].tolist():
+    for micro in np.flatnonzero(has_initial_value & (transactions.kind != READ) & ~failed)[:1].tolist():
         event = transactions.get_last_event_index(transactions.find_owning_transaction(micro))
         name = transactions.keys[transactions.key[micro]]
         why = (

@@ -107,12 +107,12 @@ def measure_reads_without_own_appends(lists: ListColumns) -> NDArray[np.int64]:
     """Return the length of each list that was read, not counting the reader's own appends at its end.
 
     For example, the length is 2 if a transaction appends 3 and then reads [1, 2, 3]. Other functions take
-    this result as their parameter `view`.
+    this result as their parameter `external_length`.
 
     The result has an entry per micro-operation. It is -1 for appends, for reads of transactions that are not
     `ok`, and for a repeated read that agrees with the transaction's previous read of the key.
     """
-    view = np.full(len(lists.key), -1, np.int64)
+    external_length = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
         if not lists.reads[i] or not lists.ok[lists.of[i]]:
             continue
@@ -126,62 +126,64 @@ def measure_reads_without_own_appends(lists: ListColumns) -> NDArray[np.int64]:
                 mine += 1
             j = lists.previous[j]
         if not again or is_internally_inconsistent(lists, i):
-            view[i] = lists.high[i] - lists.low[i] - mine
-    return view
+            external_length[i] = lists.high[i] - lists.low[i] - mine
+    return external_length
 
 
 @njit(cache=True, nogil=True)
-def is_internally_inconsistent(lists: ListColumns, i: int) -> bool:
-    """Return whether read `i` contradicts its own transaction.
+def is_internally_inconsistent(lists: ListColumns, read: int) -> bool:
+    """Return whether `read` contradicts its own transaction.
 
     The read must return what the transaction last read from that key, followed by what it has appended since.
     """
     appended = 0
-    j = lists.previous[i]
+    j = lists.previous[read]
     while j >= 0 and not lists.reads[j]:
         appended += 1
         j = lists.previous[j]
-    low = lists.low[i]
-    count = lists.high[i] - low
+    low = lists.low[read]
+    count = lists.high[read] - low
     if j >= 0:
         before = lists.high[j] - lists.low[j]
-        if count != before + appended or _measure_common_prefix(lists, i, j, before) < before:
+        if count != before + appended or _measure_common_prefix(lists, read, j, before) < before:
             return True
     if count < appended:
         return True
-    append = lists.previous[i]
+    append = lists.previous[read]
     for back in range(appended):
-        if lists.elements[lists.high[i] - 1 - back] != lists.value[append]:
+        if lists.elements[lists.high[read] - 1 - back] != lists.value[append]:
             return True
         append = lists.previous[append]
     return False
 
 
 @njit(cache=True, nogil=True)
-def build_version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> VersionOrders:
-    longest = np.full(keys, -1, np.int64)
-    certain = np.zeros(keys, np.int64)
+def build_version_orders(
+    lists: ListColumns, external_length: NDArray[np.int64], key_count: int
+) -> VersionOrders:
+    longest = np.full(key_count, -1, np.int64)
+    certain = np.zeros(key_count, np.int64)
     for i in range(len(lists.key)):
         k = lists.key[i]
-        if view[i] > certain[k]:
-            longest[k], certain[k] = i, view[i]
+        if external_length[i] > certain[k]:
+            longest[k], certain[k] = i, external_length[i]
     length = certain.copy()
     known = longest.copy()
     for i in range(len(lists.key)):
         k = lists.key[i]
-        if view[i] < 0 or lists.high[i] - lists.low[i] <= length[k]:
+        if external_length[i] < 0 or lists.high[i] - lists.low[i] <= length[k]:
             continue
         if certain[k] == 0 or _measure_common_prefix(lists, i, known[k], certain[k]) == certain[k]:
             longest[k], length[k] = i, lists.high[i] - lists.low[i]
-    first = np.zeros(keys + 1, np.int64)
+    first = np.zeros(key_count + 1, np.int64)
     first[1:] = np.cumsum(length)
     order = np.full(first[-1], NOWHERE, np.int64)
     position = np.full(len(lists.key), -1, np.int64)
-    garbage = np.full(keys, FAR, np.int64)
-    failure = np.full(keys, FAR, np.int64)
-    duplicate = np.full(keys, FAR, np.int64)
-    torn = np.full(keys, FAR, np.int64)
-    for k in range(keys):
+    garbage = np.full(key_count, FAR, np.int64)
+    failure = np.full(key_count, FAR, np.int64)
+    duplicate = np.full(key_count, FAR, np.int64)
+    torn = np.full(key_count, FAR, np.int64)
+    for k in range(key_count):
         for at in range(length[k]):
             value = lists.elements[lists.low[longest[k]] + at]
             append = find_writer(lists.slots, lists.key, lists.value, k, value)
@@ -216,169 +218,186 @@ def _is_right_after_own_previous_append(lists: ListColumns, position: NDArray[np
 
 
 @njit(cache=True, nogil=True)
-def _measure_common_prefix(lists: ListColumns, one: int, other: int, most: int) -> int:
-    """Return how many leading elements the reads `one` and `other` have in common, up to `most`."""
-    for at in range(most):
-        if lists.elements[lists.low[one] + at] != lists.elements[lists.low[other] + at]:
+def _measure_common_prefix(lists: ListColumns, read: int, other_read: int, length_max: int) -> int:
+    """Return how many leading elements `read` and `other_read` have in common, up to `length_max`."""
+    for at in range(length_max):
+        if lists.elements[lists.low[read] + at] != lists.elements[lists.low[other_read] + at]:
             return at
-    return most
+    return length_max
 
 
 @njit(cache=True, nogil=True)
 def check_reads_are_prefixes(
-    lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]
+    lists: ListColumns, orders: VersionOrders, external_length: NDArray[np.int64]
 ) -> NDArray[np.int64]:
     """Check that each list that was read is a prefix of the longest list that was read from the same key.
 
-    `view[i]` is the number of elements of read i to compare, or negative to skip it. Return an entry per
-    micro-operation: `view[i]` if those elements are a prefix, -1 if they are not, and -2 if it was skipped.
-    Other functions take this result as their parameter `seen`.
+    `external_length[i]` is the number of elements of read i to compare, or negative to skip it. Return an
+    entry per micro-operation: `external_length[i]` if those elements are a prefix, -1 if they are not, and -2
+    if it was skipped. Other functions take this result as their parameter `matched_length`.
     """
-    seen = np.full(len(lists.key), -2, np.int64)
+    matched_length = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
-        if view[i] > 0:
-            whole = _measure_common_prefix(lists, i, orders.longest[lists.key[i]], view[i]) == view[i]
-            seen[i] = view[i] if whole else -1
-        elif view[i] == 0:
-            seen[i] = 0
-    return seen
+        if external_length[i] > 0:
+            whole = (
+                _measure_common_prefix(lists, i, orders.longest[lists.key[i]], external_length[i])
+                == external_length[i]
+            )
+            matched_length[i] = external_length[i] if whole else -1
+        elif external_length[i] == 0:
+            matched_length[i] = 0
+    return matched_length
 
 
 @njit(cache=True, nogil=True)
 def find_committed_transactions(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64]
+    lists: ListColumns, orders: VersionOrders, matched_length: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
     """Return a mask of the transactions that are known to have committed.
 
     Those are the `ok` transactions, and those of unknown outcome that appended an element which was read.
-    `seen` is the result of `check_reads_are_prefixes`.
+    `matched_length` is the result of `check_reads_are_prefixes`.
     """
-    did = lists.ok.copy()
+    is_committed = lists.ok.copy()
     for i in range(len(lists.key)):
         if orders.position[i] >= 0 and not lists.failed[lists.of[i]]:
-            did[lists.of[i]] = True
-        if seen[i] == -1:
+            is_committed[lists.of[i]] = True
+        if matched_length[i] == -1:
             for at in range(lists.low[i], lists.high[i]):
                 append = find_writer(lists.slots, lists.key, lists.value, lists.key[i], lists.elements[at])
                 if append >= 0 and not lists.failed[lists.of[append]]:
-                    did[lists.of[append]] = True
-    return did
+                    is_committed[lists.of[append]] = True
+    return is_committed
 
 
 @njit(cache=True, nogil=True)
 def record_non_cycle_anomalies(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable
+    lists: ListColumns,
+    orders: VersionOrders,
+    matched_length: NDArray[np.int64],
+    findings: NonCycleAnomalyTable,
 ) -> None:
     """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
-    last_seen_by = np.full(len(lists.key), -1, np.int64)
+    last_read_by_append = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
         k = lists.key[i]
         if not lists.ok[lists.of[i]]:
             continue
         if not lists.reads[i]:
-            _record_future_read(lists, orders, seen, findings, i)
+            _record_future_read(lists, orders, matched_length, findings, i)
             continue
         if is_internally_inconsistent(lists, i):
             record_anomaly(findings, INTERNAL, i, lists.previous[i])
-        if seen[i] == -2:
+        if matched_length[i] == -2:
             continue
-        if seen[i] == -1:
+        if matched_length[i] == -1:
             record_anomaly(findings, INCOMPATIBLE, i, orders.longest[k])
-            _record_anomalies_of_non_prefix_read(lists, findings, i, last_seen_by)
+            _record_anomalies_of_non_prefix_read(lists, findings, i, last_read_by_append)
             continue
         at = orders.first[k]
-        if seen[i] > orders.garbage[k]:
+        if matched_length[i] > orders.garbage[k]:
             record_anomaly(findings, GARBAGE, i, orders.garbage[k])
-        if seen[i] > orders.duplicate[k]:
+        if matched_length[i] > orders.duplicate[k]:
             record_anomaly(findings, DUPLICATE, i, orders.duplicate[k])
         else:
-            _record_duplicated_own_append(lists, orders, seen, findings, i)
-        if seen[i] > orders.failure[k]:
+            _record_duplicated_own_append(lists, orders, matched_length, findings, i)
+        if matched_length[i] > orders.failure[k]:
             record_anomaly(findings, G1A, i, orders.order[at + orders.failure[k]])
-        if seen[i] > orders.torn[k]:
+        if matched_length[i] > orders.torn[k]:
             record_anomaly(findings, INCOMPATIBLE, i, orders.order[at + orders.torn[k]])
-        if seen[i] > 0:
-            append = orders.order[at + seen[i] - 1]
+        if matched_length[i] > 0:
+            append = orders.order[at + matched_length[i] - 1]
             if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
                 record_anomaly(findings, G1B, i, append)
-    _record_dirty_and_lost_updates(lists, orders, seen, findings)
+    _record_dirty_and_lost_updates(lists, orders, matched_length, findings)
 
 
 @njit(cache=True, nogil=True)
 def _record_future_read(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable, i: int
+    lists: ListColumns,
+    orders: VersionOrders,
+    matched_length: NDArray[np.int64],
+    findings: NonCycleAnomalyTable,
+    append: int,
 ) -> None:
-    """Record a future-read anomaly if the element of append `i` was read earlier in the same transaction."""
-    j = lists.previous[i]
+    """Record a future-read anomaly if the element of `append` was read earlier in the same transaction."""
+    j = lists.previous[append]
     while j >= 0:
-        if lists.reads[j] and 0 <= orders.position[i] < seen[j]:
-            record_anomaly(findings, FUTURE_READ, j, i)
+        if lists.reads[j] and 0 <= orders.position[append] < matched_length[j]:
+            record_anomaly(findings, FUTURE_READ, j, append)
             return
-        if seen[j] == -1:
+        if matched_length[j] == -1:
             for at in range(lists.low[j], lists.high[j]):
-                if lists.elements[at] == lists.value[i]:
-                    record_anomaly(findings, FUTURE_READ, j, i)
+                if lists.elements[at] == lists.value[append]:
+                    record_anomaly(findings, FUTURE_READ, j, append)
                     return
         j = lists.previous[j]
 
 
 @njit(cache=True, nogil=True)
 def _record_duplicated_own_append(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable, i: int
+    lists: ListColumns,
+    orders: VersionOrders,
+    matched_length: NDArray[np.int64],
+    findings: NonCycleAnomalyTable,
+    read: int,
 ) -> None:
-    """Record a duplicate-elements anomaly if read `i` shows one of its transaction's own appends twice.
+    """Record a duplicate-elements anomaly if `read` shows one of its transaction's own appends twice.
 
     That is, the element is at the end of the list, as expected, and also among the elements before it.
     """
-    j = lists.previous[i]
+    j = lists.previous[read]
     while j >= 0:
-        if not lists.reads[j] and 0 <= orders.position[j] < seen[i]:
-            for at in range(lists.low[i] + seen[i], lists.high[i]):
+        if not lists.reads[j] and 0 <= orders.position[j] < matched_length[read]:
+            for at in range(lists.low[read] + matched_length[read], lists.high[read]):
                 if lists.elements[at] == lists.value[j]:
-                    record_anomaly(findings, DUPLICATE, i, orders.position[j])
+                    record_anomaly(findings, DUPLICATE, read, orders.position[j])
                     return
         j = lists.previous[j]
 
 
 @njit(cache=True, nogil=True)
 def _record_anomalies_of_non_prefix_read(
-    lists: ListColumns, findings: NonCycleAnomalyTable, i: int, last_seen_by: NDArray[np.int64]
+    lists: ListColumns, findings: NonCycleAnomalyTable, read: int, last_read_by_append: NDArray[np.int64]
 ) -> None:
-    """Check each element that read `i` returned, and record any anomalies in `findings`.
+    """Check each element that `read` returned, and record any anomalies in `findings`.
 
     An element is anomalous if it was never appended, was appended by a failed transaction, or appears twice.
     The last element is also anomalous if it shows an intermediate state of another transaction.
 
-    This slow check is for reads that are not a prefix of their key's longest read. `last_seen_by` is scratch
-    space for finding duplicates: for each append, the last read that showed it.
+    This slow check is for reads that are not a prefix of their key's longest read. `last_read_by_append` is
+    scratch space for finding duplicates: for each append, the last read that showed it.
     """
     append = -1
-    k = lists.key[i]
-    for at in range(lists.low[i], lists.high[i]):
+    k = lists.key[read]
+    for at in range(lists.low[read], lists.high[read]):
         append = find_writer(lists.slots, lists.key, lists.value, k, lists.elements[at])
         if append < 0:
-            record_anomaly(findings, GARBAGE, i, at - lists.low[i])
+            record_anomaly(findings, GARBAGE, read, at - lists.low[read])
             continue
         if lists.failed[lists.of[append]]:
-            record_anomaly(findings, G1A, i, append)
-        if last_seen_by[append] == i:
-            record_anomaly(findings, DUPLICATE, i, at - lists.low[i])
-        last_seen_by[append] = i
-    if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
-        record_anomaly(findings, G1B, i, append)
+            record_anomaly(findings, G1A, read, append)
+        if last_read_by_append[append] == read:
+            record_anomaly(findings, DUPLICATE, read, at - lists.low[read])
+        last_read_by_append[append] = read
+    if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[read]:
+        record_anomaly(findings, G1B, read, append)
 
 
 @njit(cache=True, nogil=True)
 def _record_dirty_and_lost_updates(
-    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: NonCycleAnomalyTable
+    lists: ListColumns,
+    orders: VersionOrders,
+    matched_length: NDArray[np.int64],
+    findings: NonCycleAnomalyTable,
 ) -> None:
     """Record the dirty-update and lost-update anomalies in `findings`.
 
     In a dirty update, a committed element follows an element of a failed transaction. In a lost update, two
     transactions read the same list, and both then append to it.
     """
-    keys = len(orders.longest)
-    for k in range(keys):
+    key_count = len(orders.longest)
+    for k in range(key_count):
         aborted = -1
         for at in range(orders.first[k], orders.first[k + 1]):
             append = orders.order[at]
@@ -391,10 +410,10 @@ def _record_dirty_and_lost_updates(
                 if aborted >= 0:
                     record_anomaly(findings, DIRTY_UPDATE, append, aborted)
                 aborted = -1
-    reader = np.full(len(orders.order) + keys, -1, np.int64)
+    reader = np.full(len(orders.order) + key_count, -1, np.int64)
     for i in range(len(lists.key)):
-        if seen[i] >= 0 and lists.previous[i] < 0 and lists.overwritten[i] >= 0:
-            slot = orders.first[lists.key[i]] + lists.key[i] + seen[i]
+        if matched_length[i] >= 0 and lists.previous[i] < 0 and lists.overwritten[i] >= 0:
+            slot = orders.first[lists.key[i]] + lists.key[i] + matched_length[i]
             if reader[slot] >= 0:
                 record_anomaly(findings, LOST_UPDATE, i, reader[slot])
             else:
@@ -405,94 +424,115 @@ def _record_dirty_and_lost_updates(
 def add_dependency_edges(
     lists: ListColumns,
     orders: VersionOrders,
-    view: NDArray[np.int64],
-    seen: NDArray[np.int64],
-    did: NDArray[np.bool_],
+    external_length: NDArray[np.int64],
+    matched_length: NDArray[np.int64],
+    is_committed: NDArray[np.bool_],
     source: NDArray[np.int32],
     target: NDArray[np.int32],
-    edge: NDArray[np.int8],
+    edge_type: NDArray[np.int8],
 ) -> tuple[int, int]:
-    """Write the ww, wr and rw dependencies between the transactions into `source`, `target` and `edge`.
+    """Write the ww, wr and rw dependencies between the transactions into `source`, `target` and `edge_type`.
 
     Return the number of edges, and the number of graph nodes, which includes helper nodes.
 
-    `view` has each read's length without the reader's own appends. `seen` has the same length if the read
-    agrees with the element order in `orders`, and is negative otherwise. `did` is a mask of the committed
-    transactions.
+    `external_length` has each read's length without the reader's own appends. `matched_length` has the same
+    length if the read agrees with the element order in `orders`, and is negative otherwise. `is_committed` is
+    a mask of the committed transactions.
     """
-    tails, tail_first = _find_writers_of_unread_appends(lists, orders, did)
-    hubs, nodes = _allocate_auxiliary_nodes(tail_first, len(did))
+    unread_appenders, unread_appender_offsets = _find_writers_of_unread_appends(lists, orders, is_committed)
+    first_auxiliary_nodes, node_count = _allocate_auxiliary_nodes(unread_appender_offsets, len(is_committed))
     # For each position, the first transaction that happened and appended there or later.
     following = np.full(len(orders.order) + 1, -1, np.int64)
-    used = 0
+    edge_count = 0
     for k in range(len(orders.longest)):
         last = certain = -1
         for at in range(orders.first[k], orders.first[k + 1]):
             append = orders.order[at]
-            if append < 0 or not did[lists.of[append]]:
+            if append < 0 or not is_committed[lists.of[append]]:
                 continue
             t = lists.of[append]
             if last >= 0 and last != t:
-                source[used], target[used], edge[used] = last, t, WW
-                used += 1
+                source[edge_count], target[edge_count], edge_type[edge_count] = last, t, WW
+                edge_count += 1
             last = t
             if at < orders.first[k] + orders.certain[k]:
                 certain = t
         upcoming = -1
         for at in range(orders.first[k + 1] - 1, orders.first[k] - 1, -1):
             append = orders.order[at]
-            if append >= 0 and did[lists.of[append]]:
+            if append >= 0 and is_committed[lists.of[append]]:
                 upcoming = lists.of[append]
             following[at] = upcoming
-        for at in range(tail_first[k], tail_first[k + 1]):
-            if certain >= 0 and certain != tails[at]:
-                source[used], target[used] = certain, tails[at]
-                edge[used] = WW + KINDS * _get_isolation_needed_to_prove_commit(lists, tails[at])
-                used += 1
-            if last != certain and last != tails[at]:
-                source[used], target[used], edge[used] = last, tails[at], WW + KINDS * CONSISTENT_VIEW
-                used += 1
-        used = _link_auxiliary_nodes(
-            hubs[k], tails[tail_first[k] : tail_first[k + 1]], source, target, edge, used
+        for at in range(unread_appender_offsets[k], unread_appender_offsets[k + 1]):
+            if certain >= 0 and certain != unread_appenders[at]:
+                source[edge_count], target[edge_count] = certain, unread_appenders[at]
+                edge_type[edge_count] = WW + KINDS * _get_isolation_needed_to_prove_commit(
+                    lists, unread_appenders[at]
+                )
+                edge_count += 1
+            if last != certain and last != unread_appenders[at]:
+                source[edge_count], target[edge_count], edge_type[edge_count] = (
+                    last,
+                    unread_appenders[at],
+                    WW + KINDS * CONSISTENT_VIEW,
+                )
+                edge_count += 1
+        edge_count = _link_auxiliary_nodes(
+            first_auxiliary_nodes[k],
+            unread_appenders[unread_appender_offsets[k] : unread_appender_offsets[k + 1]],
+            source,
+            target,
+            edge_type,
+            edge_count,
         )
     for i in range(len(lists.key)):
-        if seen[i] == -2:
+        if matched_length[i] == -2:
             continue
         t = lists.of[i]
         k = lists.key[i]
-        append = find_last_observed_append(lists, orders, view, seen, did, i)
+        append = find_last_observed_append(lists, orders, external_length, matched_length, is_committed, i)
         if append >= 0 and lists.of[append] != t:
-            source[used], target[used], edge[used] = lists.of[append], t, WR
-            used += 1
-        if seen[i] < 0:
+            source[edge_count], target[edge_count], edge_type[edge_count] = lists.of[append], t, WR
+            edge_count += 1
+        if matched_length[i] < 0:
             continue
-        at = orders.first[k] + seen[i]
+        at = orders.first[k] + matched_length[i]
         if at < orders.first[k + 1] and following[at] >= 0:
             if following[at] != t:
-                source[used], target[used], edge[used] = t, following[at], RW
-                used += 1
+                source[edge_count], target[edge_count], edge_type[edge_count] = t, following[at], RW
+                edge_count += 1
             continue
-        low, high = tail_first[k], tail_first[k + 1]
-        if hubs[k] < 0:
+        low, high = unread_appender_offsets[k], unread_appender_offsets[k + 1]
+        if first_auxiliary_nodes[k] < 0:
             for j in range(low, high):
-                if tails[j] != t:
-                    source[used], target[used], edge[used] = t, tails[j], RW
-                    used += 1
+                if unread_appenders[j] != t:
+                    source[edge_count], target[edge_count], edge_type[edge_count] = t, unread_appenders[j], RW
+                    edge_count += 1
             continue
-        mine = np.searchsorted(tails[low:high], t)
-        among = low + mine < high and tails[low + mine] == t
+        mine = np.searchsorted(unread_appenders[low:high], t)
+        among = low + mine < high and unread_appenders[low + mine] == t
         for how in (RW, WW + KINDS * CONSISTENT_VIEW):
             if how != RW and not among:
                 break  # of two appenders, the one that missed the other comes first
             after = mine + 1 if among else 0
             if low + after < high:
-                source[used], target[used], edge[used] = t, hubs[k] + after, how
-                used += 1
+                source[edge_count], target[edge_count], edge_type[edge_count] = (
+                    t,
+                    first_auxiliary_nodes[k] + after,
+                    how,
+                )
+                edge_count += 1
             if among and mine > 0:
-                source[used], target[used], edge[used] = t, hubs[k] + (high - low) + mine - 1, how
-                used += 1
-    used = _add_edges_between_unread_appends(lists, orders, tails, source, target, edge, used, len(did))
-    return used, nodes
+                source[edge_count], target[edge_count], edge_type[edge_count] = (
+                    t,
+                    first_auxiliary_nodes[k] + (high - low) + mine - 1,
+                    how,
+                )
+                edge_count += 1
+    edge_count = _add_edges_between_unread_appends(
+        lists, orders, unread_appenders, source, target, edge_type, edge_count, len(is_committed)
+    )
+    return edge_count, node_count
 
 
 TAIL_MAX = 4
@@ -514,150 +554,167 @@ def compute_max_edge_count(lists: ListColumns) -> int:
 def _add_edges_between_unread_appends(
     lists: ListColumns,
     orders: VersionOrders,
-    tails: NDArray[np.int32],
+    unread_appenders: NDArray[np.int32],
     source: NDArray[np.int32],
     target: NDArray[np.int32],
-    edge: NDArray[np.int8],
-    used: int,
-    transactions: int,
+    edge_type: NDArray[np.int8],
+    edge_count: int,
+    transaction_count: int,
 ) -> int:
     """Add ww edges between transactions whose appends to the same key were never read.
 
     No read shows the order of such appends. But if transaction A missed an append of B (an rw edge from A to
     B), A's append must be first, because the opposite order would be a G-single anomaly.
 
-    `tails` lists the transactions with unread appends. The arrays `source`, `target` and `edge` already hold
-    `used` edges. Return the new number of edges.
+    `unread_appenders` lists the transactions with unread appends. The arrays `source`, `target` and
+    `edge_type` already hold `edge_count` edges. Return the new number of edges.
     """
-    in_tail = np.zeros(transactions, np.bool_)
-    in_tail[tails] = True
-    for e in range(used):
+    in_tail = np.zeros(transaction_count, np.bool_)
+    in_tail[unread_appenders] = True
+    for e in range(edge_count):
         one, other = source[e], target[e]
-        if edge[e] != RW or other >= transactions or not in_tail[one] or not in_tail[other]:
+        if edge_type[e] != RW or other >= transaction_count or not in_tail[one] or not in_tail[other]:
             continue
         if _have_unread_appends_to_same_key(lists, orders, one, other):
-            source[used], target[used], edge[used] = one, other, WW + KINDS * CONSISTENT_VIEW
-            used += 1
-    return used
+            source[edge_count], target[edge_count], edge_type[edge_count] = (
+                one,
+                other,
+                WW + KINDS * CONSISTENT_VIEW,
+            )
+            edge_count += 1
+    return edge_count
 
 
 @njit(cache=True, nogil=True)
-def _have_unread_appends_to_same_key(lists: ListColumns, orders: VersionOrders, one: int, other: int) -> bool:
-    for i in range(lists.begin[one], lists.begin[one + 1]):
+def _have_unread_appends_to_same_key(
+    lists: ListColumns, orders: VersionOrders, transaction: int, other_transaction: int
+) -> bool:
+    for i in range(lists.begin[transaction], lists.begin[transaction + 1]):
         if lists.reads[i] or orders.position[i] >= 0:
             continue
-        for j in range(lists.begin[other], lists.begin[other + 1]):
+        for j in range(lists.begin[other_transaction], lists.begin[other_transaction + 1]):
             if lists.key[i] == lists.key[j] and not lists.reads[j] and orders.position[j] < 0:
                 return True
     return False
 
 
 @njit(cache=True, nogil=True)
-def _get_isolation_needed_to_prove_commit(lists: ListColumns, t: int) -> int:
-    """Return the isolation level that must be assumed to conclude that transaction `t` committed.
+def _get_isolation_needed_to_prove_commit(lists: ListColumns, transaction: int) -> int:
+    """Return the isolation level that must be assumed to conclude that `transaction` committed.
 
-    If `t` is `ok`, no assumption is needed, and the result is NONE. Otherwise the only evidence is that its
-    append was read, which proves a commit only under READ_COMMITTED.
+    If `transaction` is `ok`, no assumption is needed, and the result is NONE. Otherwise the only evidence is
+    that its append was read, which proves a commit only under READ_COMMITTED.
     """
-    return NONE if lists.ok[t] else READ_COMMITTED
+    return NONE if lists.ok[transaction] else READ_COMMITTED
 
 
 @njit(cache=True, nogil=True)
 def _find_writers_of_unread_appends(
-    lists: ListColumns, orders: VersionOrders, did: NDArray[np.bool_]
+    lists: ListColumns, orders: VersionOrders, is_committed: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
     """Find, for each key, the committed transactions whose appends are missing from the longest list read.
 
-    `did` is a mask of the committed transactions. Return the arrays (tails, first), in which the transactions
-    for key k are `tails[first[k]:first[k + 1]]`.
+    `is_committed` is a mask of the committed transactions. Return the arrays (unread_appenders, first), in
+    which the transactions for key k are `unread_appenders[first[k]:first[k + 1]]`.
     """
-    keys = len(orders.longest)
-    first = np.zeros(keys + 1, np.int64)
-    last = np.full(keys, -1, np.int64)
+    key_count = len(orders.longest)
+    first = np.zeros(key_count + 1, np.int64)
+    last = np.full(key_count, -1, np.int64)
     for count in (True, False):
         if not count:
             first[1:] = np.cumsum(first[1:])
-            tails = np.empty(first[-1], np.int32)
+            unread_appenders = np.empty(first[-1], np.int32)
             at = first[:-1].copy()
             last[:] = -1
         for i in range(len(lists.key)):
             k, t = lists.key[i], lists.of[i]
-            if lists.reads[i] or orders.position[i] >= 0 or not did[t] or last[k] == t:
+            if lists.reads[i] or orders.position[i] >= 0 or not is_committed[t] or last[k] == t:
                 continue
             last[k] = t
             if count:
                 first[k + 1] += 1
             else:
-                tails[at[k]] = t
+                unread_appenders[at[k]] = t
                 at[k] += 1
-    return tails, first
+    return unread_appenders, first
 
 
 @njit(cache=True, nogil=True)
-def _allocate_auxiliary_nodes(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
+def _allocate_auxiliary_nodes(
+    unread_appender_offsets: NDArray[np.int64], node_count: int
+) -> tuple[NDArray[np.int64], int]:
     """Allocate helper nodes that keep the number of edges linear when many appends to a key were never read.
 
-    Key k has m = `tail_first[k + 1] - tail_first[k]` transactions with unread appends. Each reader of the
-    whole list precedes all m, which would take m edges per reader. So if m exceeds TAIL_MAX, the key gets 2m
-    consecutive helper nodes: one for each suffix of those transactions, then one for each prefix. A reader
-    then needs at most two edges, even if it is one of the m and must skip itself.
+    Key k has m = `unread_appender_offsets[k + 1] - unread_appender_offsets[k]` transactions with unread
+    appends. Each reader of the whole list precedes all m, which would take m edges per reader. So if m
+    exceeds TAIL_MAX, the key gets 2m consecutive helper nodes: one for each suffix of those transactions,
+    then one for each prefix. A reader then needs at most two edges, even if it is one of the m and must skip
+    itself.
 
-    `nodes` is the number of graph nodes so far. Return each key's first helper node (-1 if it has none), and
-    the new number of nodes.
+    `node_count` is the number of graph nodes so far. Return each key's first helper node (-1 if it has none),
+    and the new number of nodes.
     """
-    hubs = np.full(len(tail_first) - 1, -1, np.int64)
-    for k in range(len(hubs)):
-        count = tail_first[k + 1] - tail_first[k]
+    first_auxiliary_nodes = np.full(len(unread_appender_offsets) - 1, -1, np.int64)
+    for k in range(len(first_auxiliary_nodes)):
+        count = unread_appender_offsets[k + 1] - unread_appender_offsets[k]
         if count > TAIL_MAX:
-            hubs[k] = nodes
-            nodes += 2 * count
-    return hubs, nodes
+            first_auxiliary_nodes[k] = node_count
+            node_count += 2 * count
+    return first_auxiliary_nodes, node_count
 
 
 @njit(cache=True, nogil=True)
 def _link_auxiliary_nodes(
-    hub: int,
-    tails: NDArray[np.int32],
+    first_auxiliary_node: int,
+    unread_appenders: NDArray[np.int32],
     source: NDArray[np.int32],
     target: NDArray[np.int32],
-    edge: NDArray[np.int8],
-    used: int,
+    edge_type: NDArray[np.int8],
+    edge_count: int,
 ) -> int:
-    count = len(tails)
-    if hub < 0:
-        return used
+    count = len(unread_appenders)
+    if first_auxiliary_node < 0:
+        return edge_count
     for i in range(count):
-        for base, step in ((hub, 1), (hub + count, -1)):
-            source[used], target[used], edge[used] = base + i, tails[i], LINK
-            used += 1
+        for base, step in ((first_auxiliary_node, 1), (first_auxiliary_node + count, -1)):
+            source[edge_count], target[edge_count], edge_type[edge_count] = (
+                base + i,
+                unread_appenders[i],
+                LINK,
+            )
+            edge_count += 1
             if 0 <= i + step < count:
-                source[used], target[used], edge[used] = base + i, base + i + step, LINK
-                used += 1
-    return used
+                source[edge_count], target[edge_count], edge_type[edge_count] = (
+                    base + i,
+                    base + i + step,
+                    LINK,
+                )
+                edge_count += 1
+    return edge_count
 
 
 @njit(cache=True, nogil=True)
 def find_last_observed_append(
     lists: ListColumns,
     orders: VersionOrders,
-    view: NDArray[np.int64],
-    seen: NDArray[np.int64],
-    did: NDArray[np.bool_],
-    i: int,
+    external_length: NDArray[np.int64],
+    matched_length: NDArray[np.int64],
+    is_committed: NDArray[np.bool_],
+    read: int,
 ) -> int:
-    """Return the append of the last element that read `i` saw, or -1 if there is none.
+    """Return the append of the last element that `read` saw, or -1 if there is none.
 
-    Only the first `view[i]` elements count, which excludes the reader's own appends at the end of the list.
-    An element is skipped unless its transaction is in `did`, the mask of committed transactions. `seen[i]` is
-    negative if the read contradicts the element order in `orders`.
+    Only the first `external_length[read]` elements count, which excludes the reader's own appends at the end
+    of the list. An element is skipped unless its transaction is in `is_committed`, the mask of committed
+    transactions. `matched_length[read]` is negative if the read contradicts the element order in `orders`.
     """
-    k = lists.key[i]
-    for at in range(view[i] - 1, -1, -1):
-        if seen[i] >= 0:
+    k = lists.key[read]
+    for at in range(external_length[read] - 1, -1, -1):
+        if matched_length[read] >= 0:
             append = orders.order[orders.first[k] + at]
         else:
-            append = find_writer(lists.slots, lists.key, lists.value, k, lists.elements[lists.low[i] + at])
-        if append >= 0 and did[lists.of[append]]:
+            append = find_writer(lists.slots, lists.key, lists.value, k, lists.elements[lists.low[read] + at])
+        if append >= 0 and is_committed[lists.of[append]]:
             return int(append)
     return -1
 

@@ -49,56 +49,63 @@ class RegisterColumns(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def find_observed_writes(registers: RegisterColumns, nil: int) -> NDArray[np.int64]:
+def find_observed_writes(registers: RegisterColumns, nil_code: int) -> NDArray[np.int64]:
     """Return, for each read, the micro-operation that wrote the value it returned.
 
     The entry is NOTHING for a read of nil, and NOWHERE if no transaction wrote the value. It is NOT_READ for
     writes, and for reads of transactions that are not `ok`.
     """
-    saw = np.full(len(registers.key), NOT_READ, np.int64)
+    observed_write = np.full(len(registers.key), NOT_READ, np.int64)
     for i in range(len(registers.key)):
         if registers.reads[i] and registers.ok[registers.of[i]]:
-            if registers.value[i] == nil:
-                saw[i] = NOTHING
+            if registers.value[i] == nil_code:
+                observed_write[i] = NOTHING
                 continue
             key, value = registers.key, registers.value
             write = find_writer(registers.slots, key, value, key[i], value[i])
-            saw[i] = write if write >= 0 else NOWHERE
-    return saw
+            observed_write[i] = write if write >= 0 else NOWHERE
+    return observed_write
 
 
 @njit(cache=True, nogil=True)
-def find_committed_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
+def find_committed_transactions(
+    registers: RegisterColumns, observed_write: NDArray[np.int64]
+) -> NDArray[np.bool_]:
     """Return a mask of the transactions that are known to have committed.
 
-    Those are the `ok` transactions, and those of unknown outcome that wrote a value which was read. `saw` has
-    the write that each read observed, from `find_observed_writes`.
+    Those are the `ok` transactions, and those of unknown outcome that wrote a value which was read.
+    `observed_write` has the write that each read observed, from `find_observed_writes`.
     """
-    did = registers.ok.copy()
-    for i in range(len(saw)):
-        if saw[i] >= 0 and not registers.failed[registers.of[saw[i]]]:
-            did[registers.of[saw[i]]] = True
-    return did
+    is_committed = registers.ok.copy()
+    for i in range(len(observed_write)):
+        if observed_write[i] >= 0 and not registers.failed[registers.of[observed_write[i]]]:
+            is_committed[registers.of[observed_write[i]]] = True
+    return is_committed
 
 
 @njit(cache=True, nogil=True)
 def record_non_cycle_anomalies(
-    registers: RegisterColumns, saw: NDArray[np.int64], keys: int, findings: NonCycleAnomalyTable
+    registers: RegisterColumns,
+    observed_write: NDArray[np.int64],
+    key_count: int,
+    findings: NonCycleAnomalyTable,
 ) -> None:
     """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
-    count = len(saw)
+    count = len(observed_write)
     # per version, the first read that its transaction then overwrote
-    reader = np.full(count + keys, -1, np.int64)
-    older = np.full(count, -1, np.int64)  # per write, the version that its transaction read before
+    reader = np.full(count + key_count, -1, np.int64)
+    overwritten_write = np.full(
+        count, -1, np.int64
+    )  # per write, the version that its transaction read before
     for i in range(count):
-        if saw[i] == NOT_READ:
+        if observed_write[i] == NOT_READ:
             continue
         before = registers.previous[i]
         if before >= 0:
             if registers.value[before] != registers.value[i]:
                 record_anomaly(findings, INTERNAL, i, before)
-        elif registers.overwritten[i] >= 0 and saw[i] != NOWHERE:
-            slot = saw[i] if saw[i] >= 0 else count + registers.key[i]
+        elif registers.overwritten[i] >= 0 and observed_write[i] != NOWHERE:
+            slot = observed_write[i] if observed_write[i] >= 0 else count + registers.key[i]
             if reader[slot] >= 0:
                 record_anomaly(findings, LOST_UPDATE, i, reader[slot])
             else:
@@ -106,72 +113,73 @@ def record_non_cycle_anomalies(
             final = registers.overwritten[i]
             while registers.overwritten[final] >= 0:
                 final = registers.overwritten[final]
-            older[final] = saw[i]
-        if saw[i] == NOWHERE:
+            overwritten_write[final] = observed_write[i]
+        if observed_write[i] == NOWHERE:
             record_anomaly(findings, GARBAGE, i, -1)
-        elif saw[i] >= 0:
-            mine = registers.of[saw[i]] == registers.of[i]
-            if registers.failed[registers.of[saw[i]]]:
-                record_anomaly(findings, G1A, i, saw[i])
-            if mine and saw[i] > i:
-                record_anomaly(findings, FUTURE_READ, i, saw[i])
-            if not mine and registers.overwritten[saw[i]] >= 0:
-                record_anomaly(findings, G1B, i, saw[i])
-    _record_cyclic_versions(older, findings)
+        elif observed_write[i] >= 0:
+            mine = registers.of[observed_write[i]] == registers.of[i]
+            if registers.failed[registers.of[observed_write[i]]]:
+                record_anomaly(findings, G1A, i, observed_write[i])
+            if mine and observed_write[i] > i:
+                record_anomaly(findings, FUTURE_READ, i, observed_write[i])
+            if not mine and registers.overwritten[observed_write[i]] >= 0:
+                record_anomaly(findings, G1B, i, observed_write[i])
+    _record_cyclic_versions(overwritten_write, findings)
 
 
 @njit(cache=True, nogil=True)
-def _record_cyclic_versions(older: NDArray[np.int64], findings: NonCycleAnomalyTable) -> None:
+def _record_cyclic_versions(overwritten_write: NDArray[np.int64], findings: NonCycleAnomalyTable) -> None:
     """Record a cyclic-versions anomaly wherever a register's values overwrite each other in a circle.
 
-    `older[w]` is the write that write w is known to have overwritten, because w's transaction read it first.
+    `overwritten_write[w]` is the write that write w is known to have overwritten, because w's transaction
+    read it first.
     """
-    visited = np.full(len(older), -1, np.int64)
-    for start in range(len(older)):
+    visited = np.full(len(overwritten_write), -1, np.int64)
+    for start in range(len(overwritten_write)):
         at = start
         while at >= 0 and visited[at] < 0:
             visited[at] = start
-            at = older[at]
-        if at >= 0 and visited[at] == start and older[start] >= 0:
-            record_anomaly(findings, CYCLIC_VERSIONS, at, older[at])
+            at = overwritten_write[at]
+        if at >= 0 and visited[at] == start and overwritten_write[start] >= 0:
+            record_anomaly(findings, CYCLIC_VERSIONS, at, overwritten_write[at])
 
 
 @njit(cache=True, nogil=True)
-def _is_repeated_read(registers: RegisterColumns, i: int) -> bool:
+def _is_repeated_read(registers: RegisterColumns, read: int) -> bool:
     """Return whether a read only repeats what its transaction last wrote or read."""
-    before = registers.previous[i]
-    return bool(before >= 0 and registers.value[before] == registers.value[i])
+    before = registers.previous[read]
+    return bool(before >= 0 and registers.value[before] == registers.value[read])
 
 
 @njit(cache=True, nogil=True)
 def add_wr_edges(
     registers: RegisterColumns,
-    saw: NDArray[np.int64],
-    did: NDArray[np.bool_],
+    observed_write: NDArray[np.int64],
+    is_committed: NDArray[np.bool_],
     source: NDArray[np.int32],
     target: NDArray[np.int32],
-    edge: NDArray[np.int8],
+    edge_type: NDArray[np.int8],
 ) -> tuple[int, NDArray[np.int64]]:
     """Add a wr edge from each committed transaction to each other transaction that read one of its writes.
 
-    `saw` has the write that each read observed, and `did` is a mask of the committed transactions. The edges
-    are written into `source`, `target` and `edge`.
+    `observed_write` has the write that each read observed, and `is_committed` is a mask of the committed
+    transactions. The edges are written into `source`, `target` and `edge_type`.
 
     Return the number of edges, and the reads that saw the initial state or another transaction's write. The
     order of writes is later inferred from those reads.
     """
-    used = 0
-    external = np.empty(len(saw), np.int64)
+    edge_count = 0
+    external = np.empty(len(observed_write), np.int64)
     count = 0
-    for i in range(len(saw)):
-        if saw[i] < NOTHING or _is_repeated_read(registers, i):
+    for i in range(len(observed_write)):
+        if observed_write[i] < NOTHING or _is_repeated_read(registers, i):
             continue
-        if saw[i] >= 0:
-            t = registers.of[saw[i]]
-            if not did[t] or t == registers.of[i]:
+        if observed_write[i] >= 0:
+            t = registers.of[observed_write[i]]
+            if not is_committed[t] or t == registers.of[i]:
                 continue
-            source[used], target[used], edge[used] = t, registers.of[i], WR
-            used += 1
+            source[edge_count], target[edge_count], edge_type[edge_count] = t, registers.of[i], WR
+            edge_count += 1
         external[count] = i
         count += 1
-    return used, external[:count]
+    return edge_count, external[:count]

@@ -112,27 +112,34 @@ class ScanState(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def parse_history_chunk(
-    tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict: bool
+    scan_state: ScanState, data: NDArray[np.uint8], size: int, file_offset: int, require_native_order: bool
 ) -> tuple[int, int]:
-    """Parse the events in `data[:size]`, a piece of a history file, and append them to `tape`.
+    """Parse the events in `data[:size]`, a piece of a history file, and append them to `scan_state`.
 
-    `base` is the piece's byte offset in the file. With `strict`, the events' indices must be 0, 1, 2, ... and
-    their times must never decrease, as in splitbrain's own files.
+    `file_offset` is the piece's byte offset in the file. With `require_native_order`, the events' indices
+    must be 0, 1, 2, ... and their times must never decrease, as in splitbrain's own files.
 
     Return a status, and the offset in `data` at which to continue. The status is DONE, MORE (the last event
-    is cut off), GROW (an array of `tape` is full) or UNSUPPORTED_INPUT.
+    is cut off), GROW (an array of `scan_state` is full) or UNSUPPORTED_INPUT.
     """
     at = 0
     while True:
         status, tokens, after = _tokenize_events(
-            tape.token, tape.number, tape.start, tape.stop, tape.used, data, at, size
+            scan_state.token,
+            scan_state.number,
+            scan_state.start,
+            scan_state.stop,
+            scan_state.used,
+            data,
+            at,
+            size,
         )
         if tokens:
-            parsed, where = _parse_events(tape, data, tokens, base, strict)
+            parsed, where = _parse_events(scan_state, data, tokens, file_offset, require_native_order)
             if parsed != DONE:
                 return parsed, where
         elif status == GROW:
-            tape.used[FULL] = TOKENS
+            scan_state.used[FULL] = TOKENS
             return GROW, after
         at = after
         if status != GROW:
@@ -141,19 +148,19 @@ def parse_history_chunk(
 
 @njit(cache=True, nogil=True)
 def _tokenize_events(
-    token: NDArray[np.int8],
-    number: NDArray[np.int64],
-    start: NDArray[np.int64],
-    stop: NDArray[np.int64],
-    used: NDArray[np.int64],
+    token_kinds: NDArray[np.int8],
+    token_values: NDArray[np.int64],
+    token_starts: NDArray[np.int64],
+    token_ends: NDArray[np.int64],
+    counters: NDArray[np.int64],
     data: NDArray[np.uint8],
-    at: int,
+    offset: int,
     size: int,
 ) -> tuple[int, int, int]:
-    """Split the bytes `data[at:size]` of a history file into tokens.
+    """Split the bytes `data[offset:size]` of a history file into tokens.
 
-    The output arrays `token`, `number`, `start` and `stop` get one entry per token. `used` has the parser's
-    counters and flags. `ScanState` documents all five.
+    The output arrays `token_kinds`, `token_values`, `token_starts` and `token_ends` get one entry per token.
+    `counters` has the parser's counters and flags. `ScanState` documents all five.
 
     Return a status, the number of tokens that belong to complete events, and the offset after the last
     complete event. The status is DONE, MORE (the last event is cut off), GROW (the token arrays are full) or
@@ -163,128 +170,128 @@ def _tokenize_events(
     depth = 0
     in_map = at_key = False  # the innermost bracket is a map's, and a key comes next
     count = whole = 0  # tokens, and those of whole events
-    boundary = at
-    room = len(token)
-    while at < size:
-        byte = int(np.int64(data[at]))
+    boundary = offset
+    room = len(token_kinds)
+    while offset < size:
+        byte = int(np.int64(data[offset]))
         # Skip white space and commas. A comma between top-level lines is left to the general reader.
-        if (byte == 44 and (depth > 0 or used[ENCLOSED] != BARE)) or byte == 32 or 9 <= byte <= 13:
-            at += 1
+        if (byte == 44 and (depth > 0 or counters[ENCLOSED] != BARE)) or byte == 32 or 9 <= byte <= 13:
+            offset += 1
             continue
         if byte == 59:  # ;
-            while at < size and data[at] != 10:
-                at += 1
-            if at == size:
+            while offset < size and data[offset] != 10:
+                offset += 1
+            if offset == size:
                 return MORE, whole, boundary
             continue
         if depth == 0 and byte != 123:
-            if (byte == 91 or byte == 40) and used[ENCLOSED] == NOT_KNOWN:
-                used[ENCLOSED] = OPENED
-            elif (byte == 93 or byte == 41) and used[ENCLOSED] == OPENED:
-                used[ENCLOSED] = CLOSED
+            if (byte == 91 or byte == 40) and counters[ENCLOSED] == NOT_KNOWN:
+                counters[ENCLOSED] = OPENED
+            elif (byte == 93 or byte == 41) and counters[ENCLOSED] == OPENED:
+                counters[ENCLOSED] = CLOSED
             else:
                 return UNSUPPORTED_INPUT, whole, boundary
-            at += 1
-            boundary = at
+            offset += 1
+            boundary = offset
             continue
         if count == room:
             return GROW, whole, boundary
         kind = _OTHER
         if 48 <= byte <= 57 or byte == 45:
             # An integer of at most 18 digits.
-            begin = at + (byte == 45)
-            at = begin
+            begin = offset + (byte == 45)
+            offset = begin
             value = 0
-            while at < size:
-                digit = int(np.int64(data[at])) - 48
+            while offset < size:
+                digit = int(np.int64(data[offset])) - 48
                 if digit < 0 or digit > 9:
                     break
                 value = value * 10 + digit
-                at += 1
-            if begin < at <= begin + 18:
+                offset += 1
+            if begin < offset <= begin + 18:
                 kind = _INTEGER
-            while at < size and not _is_delimiter(data[at]):
+            while offset < size and not _is_delimiter(data[offset]):
                 kind = _OTHER
-                at += 1
-            if at - begin > _LONGEST:
+                offset += 1
+            if offset - begin > _LONGEST:
                 return UNSUPPORTED_INPUT, whole, boundary
-            number[count] = -value if byte == 45 else value
+            token_values[count] = -value if byte == 45 else value
         elif byte == 91 or byte == 40 or byte == 123 or byte == 35:  # [ ( { #
             if byte == 35:
-                at += 1
-                if at == size:
+                offset += 1
+                if offset == size:
                     break
-                if data[at] != 123:
+                if data[offset] != 123:
                     return UNSUPPORTED_INPUT, whole, boundary
             if at_key or depth == _DEEPEST:
                 return UNSUPPORTED_INPUT, whole, boundary
             if depth == 0:
-                if used[ENCLOSED] == CLOSED:
+                if counters[ENCLOSED] == CLOSED:
                     return UNSUPPORTED_INPUT, whole, boundary
-                if used[ENCLOSED] == NOT_KNOWN:
-                    used[ENCLOSED] = BARE
+                if counters[ENCLOSED] == NOT_KNOWN:
+                    counters[ENCLOSED] = BARE
             in_map = at_key = byte == 123
-            token[count] = _OPEN_MAP if byte == 123 else _OPEN_SET if byte == 35 else _OPEN_VECTOR
-            start[count] = at
+            token_kinds[count] = _OPEN_MAP if byte == 123 else _OPEN_SET if byte == 35 else _OPEN_VECTOR
+            token_starts[count] = offset
             opened[depth] = count
             depth += 1
             count += 1
-            at += 1
+            offset += 1
             continue
         elif byte == 93 or byte == 41 or byte == 125:  # ] ) }
             if in_map and not at_key:
                 return UNSUPPORTED_INPUT, whole, boundary
             depth -= 1
             opening = opened[depth]
-            if byte != data[start[opening]] + (1 if byte == 41 else 2):
+            if byte != data[token_starts[opening]] + (1 if byte == 41 else 2):
                 return UNSUPPORTED_INPUT, whole, boundary
-            number[opening] = count
-            in_map = at_key = depth > 0 and token[opened[depth - 1]] == _OPEN_MAP
-            token[count] = _CLOSE
+            token_values[opening] = count
+            in_map = at_key = depth > 0 and token_kinds[opened[depth - 1]] == _OPEN_MAP
+            token_kinds[count] = _CLOSE
             count += 1
-            at += 1
+            offset += 1
             if depth == 0:
                 whole = count
-                boundary = at
+                boundary = offset
             continue
         elif byte == 92:  # a character
             return UNSUPPORTED_INPUT, whole, boundary
         else:
             # A string, a keyword, or a word.
             quoted = byte == 34
-            begin = at + (quoted or byte == 58)
-            at = begin
+            begin = offset + (quoted or byte == 58)
+            offset = begin
             plain = True
             packed = 0
-            while at < size:
-                letter = int(np.int64(data[at]))
+            while offset < size:
+                letter = int(np.int64(data[offset]))
                 if letter == 34 if quoted else _is_delimiter(letter):
                     break
                 if quoted and letter == 92:
                     plain = False
-                    at += 1
+                    offset += 1
                 plain &= letter >= 32
                 packed = packed << 8 | letter
-                at += 1
-            if at >= size:
+                offset += 1
+            if offset >= size:
                 break
-            if at == begin and not quoted:
+            if offset == begin and not quoted:
                 return UNSUPPORTED_INPUT, whole, boundary
             if quoted or byte == 58:
                 if plain:
                     kind = _NAME
-            elif at - begin <= 8 and packed in (_NIL, _NULL):
+            elif offset - begin <= 8 and packed in (_NIL, _NULL):
                 kind = _NOTHING
-            number[count] = packed if at - begin <= 8 else 0
-            start[count] = begin
-            stop[count] = at
-            at += quoted
+            token_values[count] = packed if offset - begin <= 8 else 0
+            token_starts[count] = begin
+            token_ends[count] = offset
+            offset += quoted
             if quoted and at_key:
-                while at < size and (data[at] == 32 or 9 <= data[at] <= 13):
-                    at += 1
-                if at < size and data[at] == 58:  # the colon of JSON
-                    at += 1
-        token[count] = kind
+                while offset < size and (data[offset] == 32 or 9 <= data[offset] <= 13):
+                    offset += 1
+                if offset < size and data[offset] == 58:  # the colon of JSON
+                    offset += 1
+        token_kinds[count] = kind
         count += 1
         at_key = in_map and not at_key
     if depth == 0:
@@ -300,25 +307,35 @@ def _is_delimiter(byte: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def _parse_events(
-    tape: ScanState, data: NDArray[np.uint8], tokens: int, base: int, strict: bool
+    scan_state: ScanState,
+    data: NDArray[np.uint8],
+    token_count: int,
+    file_offset: int,
+    require_native_order: bool,
 ) -> tuple[int, int]:
-    """Parse the first `tokens` tokens in `tape` into events, and append the events to `tape`.
+    """Parse the first `token_count` tokens in `scan_state` into events, and append the events to it.
 
-    `data` is the piece of the file that was tokenized, and `base` its offset in the file. With `strict`,
-    indices must be consecutive from 0, and times must never decrease.
+    `data` is the piece of the file that was tokenized, and `file_offset` its offset in the file. With
+    `require_native_order`, indices must be consecutive from 0, and times must never decrease.
 
     Return (DONE, 0) on success. Otherwise return GROW (an array is full) or UNSUPPORTED_INPUT, and the offset
     in `data` of the event that failed. No part of that event is stored.
     """
-    token, number, used = tape.token, tape.number, tape.used
-    kinds, keys, values, lows, highs = tape.kind, tape.key, tape.value, tape.low, tape.high
-    all_elements = tape.elements
+    token, number, used = scan_state.token, scan_state.number, scan_state.used
+    kinds, keys, values, lows, highs = (
+        scan_state.kind,
+        scan_state.key,
+        scan_state.value,
+        scan_state.low,
+        scan_state.high,
+    )
+    all_elements = scan_state.elements
     last_f, last_atom = 0, -1
     at = 0
-    while at < tokens:
-        where = tape.start[at]
+    while at < token_count:
+        where = scan_state.start[at]
         event = used[EVENTS]
-        if event >= len(tape.type):
+        if event >= len(scan_state.type):
             used[FULL] = EVENTS
             return GROW, where
         type_ = -1
@@ -364,7 +381,7 @@ def _parse_events(
                 if kind != _NAME:
                     return UNSUPPORTED_INPUT, where
                 if payload == 0 or payload != last_f:  # rare: transactions usually all have the same f
-                    last_f, last_atom = payload, _intern_string(tape, data, at)
+                    last_f, last_atom = payload, _intern_string(scan_state, data, at)
                     if last_atom < 0:
                         return GROW, where
                 f = last_atom
@@ -372,14 +389,14 @@ def _parse_events(
                 if kind != _NOTHING:
                     return UNSUPPORTED_INPUT, where
             elif name != _ERROR and name != _NODE:
-                status = _record_skipped_field_name(tape, data, at - 1)
+                status = _record_skipped_field_name(scan_state, data, at - 1)
                 if status != DONE:
                     return status, where
             at = (payload if kind >= _OPEN_VECTOR else at) + 1
         at = end + 1
         if type_ < 0 or process == -2 or index <= used[LAST_INDEX]:
             return UNSUPPORTED_INPUT, where
-        if strict and (index != event or time < used[LAST_TIME]):
+        if require_native_order and (index != event or time < used[LAST_TIME]):
             return UNSUPPORTED_INPUT, where
         micro, elements = used[MICRO], used[ELEMENTS]
         count = NO_TRANSACTION
@@ -404,7 +421,7 @@ def _parse_events(
                 if kind == _NOTHING:
                     keys[micro] = NIL
                 elif kind == _NAME:
-                    keys[micro] = _intern_string(tape, data, here)
+                    keys[micro] = _intern_string(scan_state, data, here)
                     if keys[micro] < 0:
                         return GROW, where
                 elif kind != _INTEGER:
@@ -426,7 +443,7 @@ def _parse_events(
                             if kind == _NOTHING:
                                 found = NIL
                             elif kind == _NAME:
-                                found = _intern_string(tape, data, element)
+                                found = _intern_string(scan_state, data, element)
                                 if found < 0:
                                     return GROW, where
                             else:
@@ -438,7 +455,7 @@ def _parse_events(
                 elif kind == _INTEGER:
                     values[micro] = number[here]
                 elif kind == _NAME:
-                    values[micro] = _intern_string(tape, data, here)
+                    values[micro] = _intern_string(scan_state, data, here)
                     if values[micro] < 0:
                         return GROW, where
                 elif kind != _NOTHING:
@@ -449,13 +466,13 @@ def _parse_events(
                 here += 1
                 micro += 1
             count = micro - used[MICRO]
-        tape.type[event] = type_
-        tape.process[event] = process
-        tape.f[event] = f
-        tape.time[event] = time
-        tape.offset[event] = base + where
-        tape.micro[event] = used[MICRO]
-        tape.counts[event] = count
+        scan_state.type[event] = type_
+        scan_state.process[event] = process
+        scan_state.f[event] = f
+        scan_state.time[event] = time
+        scan_state.offset[event] = file_offset + where
+        scan_state.micro[event] = used[MICRO]
+        scan_state.counts[event] = count
         used[MICRO], used[ELEMENTS] = micro, elements
         used[EVENTS] += 1
         used[LAST_INDEX] = index
@@ -464,23 +481,23 @@ def _parse_events(
 
 
 @njit(cache=True, nogil=True)
-def _record_skipped_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
-    """Add the name of an event field that the parser skips to `tape.fields`, unless it is there already.
+def _record_skipped_field_name(scan_state: ScanState, data: NDArray[np.uint8], token: int) -> int:
+    """Add the name of a skipped event field to `scan_state.fields`, unless it is there already.
 
     `token` is the index of the name's token. Return DONE on success, GROW if the table of strings is full,
     and UNSUPPORTED_INPUT if there are too many different names.
     """
-    atom = _intern_string(tape, data, token)
+    atom = _intern_string(scan_state, data, token)
     if atom < 0:
         return GROW
-    count = tape.used[FIELDS]
+    count = scan_state.used[FIELDS]
     for i in range(count):
-        if tape.fields[i] == atom:
+        if scan_state.fields[i] == atom:
             return DONE
-    if count == len(tape.fields):
+    if count == len(scan_state.fields):
         return UNSUPPORTED_INPUT
-    tape.fields[count] = atom
-    tape.used[FIELDS] += 1
+    scan_state.fields[count] = atom
+    scan_state.used[FIELDS] += 1
     return DONE
 
 
@@ -513,41 +530,41 @@ def _encode_function_name(name: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _intern_string(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
+def _intern_string(scan_state: ScanState, data: NDArray[np.uint8], token: int) -> int:
     """Return the integer code of the string or keyword whose token has the index `token`.
 
-    A new string is first added to the table of strings in `tape`. Its code is the constant ATOM plus its
-    index in that table. Return -1 if the table is full.
+    A new string is first added to the table of strings in `scan_state`. Its code is the constant ATOM plus
+    its index in that table. Return -1 if the table is full.
     """
-    begin, end = tape.start[token], tape.stop[token]
+    begin, end = scan_state.start[token], scan_state.stop[token]
     if begin > 0 and data[begin - 1] == 58:  # keep the colon: a keyword differs from the string
         begin -= 1
     length = end - begin
     mixed = np.uint64(14695981039346656037)
     for i in range(begin, end):
         mixed = (mixed ^ np.uint64(data[i])) * np.uint64(1099511628211)
-    slots, used = tape.atom_slots, tape.used
+    slots, used = scan_state.atom_slots, scan_state.used
     slot = np.int64(mixed & np.uint64(len(slots) - 1))
     while slots[slot] >= 0:
         atom = slots[slot]
-        first = tape.atom_end[atom - 1] if atom else 0
-        if tape.atom_end[atom] - first == length:
+        first = scan_state.atom_end[atom - 1] if atom else 0
+        if scan_state.atom_end[atom] - first == length:
             same = True
             for i in range(length):
-                if tape.atom_bytes[first + i] != data[begin + i]:
+                if scan_state.atom_bytes[first + i] != data[begin + i]:
                     same = False
                     break
             if same:
                 return ATOM + int(atom)
         slot = (slot + 1) & (len(slots) - 1)
     atom = used[ATOMS]
-    if 2 * atom + 2 > len(slots) or used[ATOM_BYTES] + length > len(tape.atom_bytes):
+    if 2 * atom + 2 > len(slots) or used[ATOM_BYTES] + length > len(scan_state.atom_bytes):
         used[FULL] = ATOMS
         return -1
     for i in range(length):
-        tape.atom_bytes[used[ATOM_BYTES] + i] = data[begin + i]
+        scan_state.atom_bytes[used[ATOM_BYTES] + i] = data[begin + i]
     used[ATOM_BYTES] += length
-    tape.atom_end[atom] = used[ATOM_BYTES]
+    scan_state.atom_end[atom] = used[ATOM_BYTES]
     slots[slot] = atom
     used[ATOMS] += 1
     return ATOM + int(atom)
@@ -555,71 +572,75 @@ def _intern_string(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
 
 @njit(cache=True, nogil=True)
 def pair_invocations_with_completions(
-    type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], processes: int
+    type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], process_count: int
 ) -> tuple[int, NDArray[np.int64]]:
     """Match each invocation with its completion.
 
-    The arrays have an entry per event: its type, its client (from 0 to `processes - 1`, or -1 for the
+    The arrays have an entry per event: its type, its client (from 0 to `process_count - 1`, or -1 for the
     nemesis) and its function.
 
     Return (bad_event, completions). `bad_event` is the first event that breaks the pairing, such as a
     completion without an invocation, or -1. `completions[i]` is the event that completes the invocation i, or
     -1.
     """
-    open_at = np.full(processes, -1, np.int64)
-    dead = np.zeros(processes, np.bool_)
+    open_at = np.full(process_count, -1, np.int64)
+    dead = np.zeros(process_count, np.bool_)
     partner = np.full(len(type_), -1, np.int64)
     for event in range(len(type_)):
-        who = process[event]
-        if who < 0:
+        client = process[event]
+        if client < 0:
             if type_[event] != 3:
                 return event, partner
         elif type_[event] == 0:
-            if dead[who] or open_at[who] >= 0:
+            if dead[client] or open_at[client] >= 0:
                 return event, partner
-            open_at[who] = event
+            open_at[client] = event
         else:
-            began = open_at[who]
+            began = open_at[client]
             if began < 0 or f[began] != f[event]:
                 return event, partner
             partner[began] = event
-            open_at[who] = -1
-            dead[who] = type_[event] == 3
+            open_at[client] = -1
+            dead[client] = type_[event] == 3
     return -1, partner
 
 
 @njit(cache=True, nogil=True)
 def do_completions_match_invocations(
-    tape: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
+    scan_state: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
     """Return whether each `ok` transaction's completion lists the same reads and writes as its invocation.
 
-    `invoke` and `complete` have each transaction's two events in `tape`. The values may differ for a read,
-    and for a write that was invoked with nil.
+    `invoke` and `complete` have each transaction's two events in `scan_state`. The values may differ for a
+    read, and for a write that was invoked with nil.
     """
     for i in range(len(invoke)):
         began, ended = invoke[i], complete[i]
-        if outcome[i] != 1 or tape.counts[began] == NO_TRANSACTION:
+        if outcome[i] != 1 or scan_state.counts[began] == NO_TRANSACTION:
             continue
-        if tape.counts[began] != tape.counts[ended]:
+        if scan_state.counts[began] != scan_state.counts[ended]:
             return False
-        for j in range(tape.counts[began]):
-            a, b = tape.micro[began] + j, tape.micro[ended] + j
-            if tape.kind[a] != tape.kind[b] or tape.key[a] != tape.key[b]:
+        for j in range(scan_state.counts[began]):
+            a, b = scan_state.micro[began] + j, scan_state.micro[ended] + j
+            if scan_state.kind[a] != scan_state.kind[b] or scan_state.key[a] != scan_state.key[b]:
                 return False
-            if tape.kind[a] != READ and tape.value[a] != tape.value[b] and tape.value[a] != NIL:
+            if (
+                scan_state.kind[a] != READ
+                and scan_state.value[a] != scan_state.value[b]
+                and scan_state.value[a] != NIL
+            ):
                 return False
     return True
 
 
 @njit(cache=True, nogil=True)
-def rebuild_string_table(tape: ScanState) -> None:
+def rebuild_string_table(scan_state: ScanState) -> None:
     """Rebuild the hash table of interned strings (atoms), after it was enlarged and cleared."""
-    slots = tape.atom_slots
-    for atom in range(tape.used[ATOMS]):
+    slots = scan_state.atom_slots
+    for atom in range(scan_state.used[ATOMS]):
         mixed = np.uint64(14695981039346656037)
-        for i in range(tape.atom_end[atom - 1] if atom else 0, tape.atom_end[atom]):
-            mixed = (mixed ^ np.uint64(tape.atom_bytes[i])) * np.uint64(1099511628211)
+        for i in range(scan_state.atom_end[atom - 1] if atom else 0, scan_state.atom_end[atom]):
+            mixed = (mixed ^ np.uint64(scan_state.atom_bytes[i])) * np.uint64(1099511628211)
         slot = np.int64(mixed & np.uint64(len(slots) - 1))
         while slots[slot] >= 0:
             slot = (slot + 1) & (len(slots) - 1)

@@ -143,22 +143,24 @@ class _NonCycleAnomaly:
     position in the list that was read.
     """
 
-    def __init__(self, columns: Transactions, name: str, micro: int, other: int) -> None:
+    def __init__(self, columns: Transactions, name: str, micro_op: int, other: int) -> None:
         self.columns = columns
         self.name = name
-        self.micro = micro
+        self.micro = micro_op
         self.other = other
-        self.one = columns.find_owning_transaction(micro)
-        self.key = columns.keys[columns.key[micro]]
+        self.one = columns.find_owning_transaction(micro_op)
+        self.key = columns.keys[columns.key[micro_op]]
 
-    def format_value(self, micro: int) -> str:
-        transaction = self.columns.find_owning_transaction(micro)
-        at = micro - int(self.columns.begin[transaction])
+    def format_value(self, micro_op: int) -> str:
+        transaction = self.columns.find_owning_transaction(micro_op)
+        at = micro_op - int(self.columns.begin[transaction])
         return format_transaction_value(self.columns.decode_micro_operations(transaction)[at][2])
 
-    def format_element(self, at: int) -> str:
-        """Format the element at position `at` of the list that was read."""
-        return str(self.columns.decode_value(int(self.columns.elements[self.columns.low[self.micro] + at])))
+    def format_element(self, position: int) -> str:
+        """Format the element at `position` of the list that was read."""
+        return str(
+            self.columns.decode_value(int(self.columns.elements[self.columns.low[self.micro] + position]))
+        )
 
     @property
     def is_list(self) -> bool:
@@ -182,111 +184,111 @@ class _NonCycleAnomaly:
     def read_description(self) -> str:
         return self.describe_read(self.micro)
 
-    def describe_read(self, micro: int) -> str:
+    def describe_read(self, micro_op: int) -> str:
         """Describe a read: its process, event, key and value."""
-        columns, transaction = self.columns, self.columns.find_owning_transaction(micro)
+        columns, transaction = self.columns, self.columns.find_owning_transaction(micro_op)
         who = f"process {columns.process[transaction]} (event {columns.get_last_event_index(transaction)})"
-        return f"{who} read {self.key} = {self.format_value(micro)}"
+        return f"{who} read {self.key} = {self.format_value(micro_op)}"
 
     def build_case(self, summary: str, *others: int) -> AnomalyCase:
         chosen = sorted({self.one, *others})
         return AnomalyCase(self.columns, self.name, summary, tuple(chosen))
 
 
-def _build_internal_inconsistency_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    columns = found.columns
-    did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
-    return found.build_case(
-        f"{found.read_description}, although the same transaction "
-        f"had already {did} {found.format_value(found.other)}: "
-        f"{describe_transaction(columns, found.one)}"
+def _build_internal_inconsistency_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    columns = anomaly.columns
+    did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[anomaly.other])]
+    return anomaly.build_case(
+        f"{anomaly.read_description}, although the same transaction "
+        f"had already {did} {anomaly.format_value(anomaly.other)}: "
+        f"{describe_transaction(columns, anomaly.one)}"
     )
 
 
-def _build_future_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    return found.build_case(
-        f"{found.read_description}, and only after that did the "
-        f"same transaction write {found.format_value(found.other)}: "
-        f"{describe_transaction(found.columns, found.one)}"
+def _build_future_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    return anomaly.build_case(
+        f"{anomaly.read_description}, and only after that did the "
+        f"same transaction write {anomaly.format_value(anomaly.other)}: "
+        f"{describe_transaction(anomaly.columns, anomaly.one)}"
     )
 
 
-def _build_aborted_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    writer = found.columns.find_owning_transaction(found.other)
-    return found.build_case(
-        f"{found.read_description}, in which {found.format_value(found.other)} "
+def _build_aborted_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    writer = anomaly.columns.find_owning_transaction(anomaly.other)
+    return anomaly.build_case(
+        f"{anomaly.read_description}, in which {anomaly.format_value(anomaly.other)} "
         "comes from a transaction that failed: "
-        f"{describe_transaction(found.columns, writer)}",
+        f"{describe_transaction(anomaly.columns, writer)}",
         writer,
     )
 
 
-def _build_intermediate_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    writer = found.columns.find_owning_transaction(found.other)
-    return found.build_case(
-        f"{found.read_description}: an intermediate state of another transaction, which wrote again after "
-        f"{found.format_value(found.other)}: {describe_transaction(found.columns, writer)}",
+def _build_intermediate_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    writer = anomaly.columns.find_owning_transaction(anomaly.other)
+    return anomaly.build_case(
+        f"{anomaly.read_description}: an intermediate state of another transaction, which wrote again after "
+        f"{anomaly.format_value(anomaly.other)}: {describe_transaction(anomaly.columns, writer)}",
         writer,
     )
 
 
-def _build_garbage_read_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    if first := found.missed_initial_value_as_text:
-        return found.build_case(f"{found.read_description}, although {found.key} held {first} at first")
-    what = f"{found.format_element(found.other)}, " if found.is_list else ""
-    return found.build_case(f"{found.read_description}: {what}which no transaction wrote")
+def _build_garbage_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    if first := anomaly.missed_initial_value_as_text:
+        return anomaly.build_case(f"{anomaly.read_description}, although {anomaly.key} held {first} at first")
+    what = f"{anomaly.format_element(anomaly.other)}, " if anomaly.is_list else ""
+    return anomaly.build_case(f"{anomaly.read_description}: {what}which no transaction wrote")
 
 
-def _build_duplicate_element_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    return found.build_case(
-        f"{found.read_description}, in which {found.format_element(found.other)} appears twice"
+def _build_duplicate_element_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    return anomaly.build_case(
+        f"{anomaly.read_description}, in which {anomaly.format_element(anomaly.other)} appears twice"
     )
 
 
-def _build_incompatible_order_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    if found.columns.kind[found.other] != READ:
-        writer = found.columns.find_owning_transaction(found.other)
-        return found.build_case(
-            f"{found.read_description}, in which "
-            f"{found.format_value(found.other)} does not directly follow its "
-            f"transaction's previous append: {describe_transaction(found.columns, writer)}",
+def _build_incompatible_order_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    if anomaly.columns.kind[anomaly.other] != READ:
+        writer = anomaly.columns.find_owning_transaction(anomaly.other)
+        return anomaly.build_case(
+            f"{anomaly.read_description}, in which "
+            f"{anomaly.format_value(anomaly.other)} does not directly follow its "
+            f"transaction's previous append: {describe_transaction(anomaly.columns, writer)}",
             writer,
         )
-    return found.build_case(
-        f"{found.read_description}, and {found.describe_read(found.other)}: "
+    return anomaly.build_case(
+        f"{anomaly.read_description}, and {anomaly.describe_read(anomaly.other)}: "
         "neither is a prefix of the other, so the list was "
         "not only appended to",
-        found.columns.find_owning_transaction(found.other),
+        anomaly.columns.find_owning_transaction(anomaly.other),
     )
 
 
-def _build_dirty_update_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    aborted = found.columns.find_owning_transaction(found.other)
-    return found.build_case(
-        f"{found.key} has {found.format_value(found.micro)} after "
-        f"{found.format_value(found.other)}, which comes from a "
-        f"transaction that failed: {describe_transaction(found.columns, aborted)}",
+def _build_dirty_update_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    aborted = anomaly.columns.find_owning_transaction(anomaly.other)
+    return anomaly.build_case(
+        f"{anomaly.key} has {anomaly.format_value(anomaly.micro)} after "
+        f"{anomaly.format_value(anomaly.other)}, which comes from a "
+        f"transaction that failed: {describe_transaction(anomaly.columns, aborted)}",
         aborted,
     )
 
 
-def _build_lost_update_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    other = found.columns.find_owning_transaction(found.other)
-    return found.build_case(
-        f"two transactions both read {found.key} = "
-        f"{found.format_value(found.micro)} and wrote {found.key} after "
-        f"that, so one did not see the other's update: {describe_transaction(found.columns, other)}; "
-        f"{describe_transaction(found.columns, found.one)}",
+def _build_lost_update_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    other = anomaly.columns.find_owning_transaction(anomaly.other)
+    return anomaly.build_case(
+        f"two transactions both read {anomaly.key} = "
+        f"{anomaly.format_value(anomaly.micro)} and wrote {anomaly.key} after "
+        f"that, so one did not see the other's update: {describe_transaction(anomaly.columns, other)}; "
+        f"{describe_transaction(anomaly.columns, anomaly.one)}",
         other,
     )
 
 
-def _build_cyclic_versions_case(found: _NonCycleAnomaly) -> AnomalyCase:
-    return found.build_case(
-        f"{found.key} went from {found.format_value(found.other)} "
-        f"to {found.format_value(found.micro)}, each written by a "
-        f"transaction that had read the one before, and so on back to {found.format_value(found.other)}",
-        found.columns.find_owning_transaction(found.other),
+def _build_cyclic_versions_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
+    return anomaly.build_case(
+        f"{anomaly.key} went from {anomaly.format_value(anomaly.other)} "
+        f"to {anomaly.format_value(anomaly.micro)}, each written by a "
+        f"transaction that had read the one before, and so on back to {anomaly.format_value(anomaly.other)}",
+        anomaly.columns.find_owning_transaction(anomaly.other),
     )
 
 

@@ -345,9 +345,9 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
 
 
 def _confirm_violation_despite_tied_timestamps(
-    history: History, workload: Workload, options: AnalysisOptions, found: Analysis
+    history: History, workload: Workload, options: AnalysisOptions, analysis: Analysis
 ) -> Analysis:
-    """Check that the violation in `found` does not depend on the order of events with equal timestamps.
+    """Check that the violation in `analysis` does not depend on the order of events with equal timestamps.
 
     The history is analysed again with such events reordered. Return the analysis to report. Its verdict is
     `unknown` if the violation can be neither confirmed nor dismissed.
@@ -359,8 +359,8 @@ def _confirm_violation_despite_tied_timestamps(
     def analyse_reordered_history(history: History) -> Analysis:
         return analyse(from_history(history), workload, options)
 
-    sure, _ = confirm_in_any_order(analyse_reordered_history, history, found)
-    return replace(found, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
+    sure, _ = confirm_in_any_order(analyse_reordered_history, history, analysis)
+    return replace(analysis, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
 
 
 def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:

@@ -189,60 +189,68 @@ def find_cycles(
     return found
 
 
-def _is_implied_by_reported_cycle(family: str, level: int, seen: set[str]) -> bool:
-    """Return whether the anomalies already reported, `seen`, make it redundant to report another cycle.
+def _is_implied_by_reported_cycle(cycle_type: str, level: int, reported_anomalies: set[str]) -> bool:
+    """Return whether `reported_anomalies` make it redundant to report another cycle.
 
-    That cycle has the type `family`, such as "G1c", and needs only data dependencies (`level` 0), process
+    That cycle has the type `cycle_type`, such as "G1c", and needs only data dependencies (`level` 0), process
     order (1) or real-time order (2). It is redundant if a reported cycle is at least as severe, and has the
     same or a lower level. For example, G0 makes G1c-realtime redundant.
     """
-    worse = FAMILIES[: FAMILIES.index(family) + 1]
+    worse = FAMILIES[: FAMILIES.index(cycle_type) + 1]
     return bool(
-        seen.intersection(format_cycle_anomaly_name(one, at) for one in worse for at in range(level + 1))
+        reported_anomalies.intersection(
+            format_cycle_anomaly_name(one, at) for one in worse for at in range(level + 1)
+        )
     )
 
 
 def _search_component_for_cycles(
-    parts: _CyclicComponents,
-    part: int,
-    families: list[str],
+    components: _CyclicComponents,
+    component: int,
+    cycle_types: list[str],
     level: int,
     steps_max: int,
-    inferred_effort: int,
-    shown: dict[str, int],
-    found: CycleSearchResult,
+    inferred_edge_weight: int,
+    complexity_by_anomaly: dict[str, int],
+    result: CycleSearchResult,
 ) -> None:
-    """Search one strongly connected component for an example of each cycle type in `families`, such as "G1c".
+    """Search one strongly connected component for an example of each of `cycle_types`, such as "G1c".
 
-    The component is number `part` of `parts`. The most severe type is tried first, and a search examines
-    about `steps_max` edges at most. Each cycle is added to `found`. `level` selects the suffix of its name:
-    none (0), "-process" (1) or "-realtime" (2).
+    The component is number `component` of `components`. The most severe type is tried first, and a search
+    examines about `steps_max` edges at most. Each cycle is added to `result`. `level` selects the suffix of
+    its name: none (0), "-process" (1) or "-realtime" (2).
 
-    `shown` maps each anomaly already reported for the component to the length of its cycle, and is updated.
-    An inferred edge counts as `inferred_effort` edges. A type is normally skipped if a reported anomaly
-    implies it. The exception is when the reported cycle is long, and the new one is at most as long.
+    `complexity_by_anomaly` maps each anomaly already reported for the component to the length of its cycle,
+    and is updated. An inferred edge counts as `inferred_edge_weight` edges. A type is normally skipped if a
+    reported anomaly implies it. The exception is when the reported cycle is long, and the new one is at most
+    as long.
     """
     here: set[str] = set()
     steps = steps_max
-    for family in families:
-        name = format_cycle_anomaly_name(family, level)
+    for cycle_type in cycle_types:
+        name = format_cycle_anomaly_name(cycle_type, level)
         if name in implied_anomalies(here):
             continue
         easier_than = min(
-            (shown[other] for other in shown if name in implied_anomalies([other])), default=None
+            (
+                complexity_by_anomaly[other]
+                for other in complexity_by_anomaly
+                if name in implied_anomalies([other])
+            ),
+            default=None,
         )
         if easier_than is not None and easier_than <= EASY_EFFORT_MAX:
             continue
-        cycle, steps = parts.find_shortest_cycle(family, part, steps)
-        effort = _score_cycle_complexity(cycle, inferred_effort)
+        cycle, steps = components.find_shortest_cycle(cycle_type, component, steps)
+        effort = _score_cycle_complexity(cycle, inferred_edge_weight)
         if cycle and (
             easier_than is None or (effort <= easier_than and _has_process_or_realtime_edge(cycle, level))
         ):
             here.add(name)
-            shown[name] = effort
-            found.cycles.append(Cycle(name, level, cycle))
+            complexity_by_anomaly[name] = effort
+            result.cycles.append(Cycle(name, level, cycle))
         elif not cycle and not steps and easier_than is None:
-            found.unsure.append(name)
+            result.unsure.append(name)
         steps = steps or steps_max
 
 
@@ -255,12 +263,12 @@ def _has_process_or_realtime_edge(steps: tuple[CycleStep, ...], level: int) -> b
     return order is None or any(step.kind == order for step in steps)
 
 
-def _score_cycle_complexity(steps: tuple[CycleStep, ...], inferred: int) -> int:
+def _score_cycle_complexity(steps: tuple[CycleStep, ...], inferred_edge_weight: int) -> int:
     """Return how hard the cycle is for a person to follow: its length, with inferred edges weighted more.
 
-    Each inferred edge counts as `inferred` edges.
+    Each inferred edge counts as `inferred_edge_weight` edges.
     """
-    return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
+    return sum(1 if step.premise < CONSISTENT_VIEW else inferred_edge_weight for step in steps)
 
 
 class _CyclicComponents:
@@ -270,8 +278,12 @@ class _CyclicComponents:
     """
 
     def __init__(self, graph: Graph) -> None:
-        first, to, how = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
-        component, count = _graph.strongly_connected_components(first, to, how, ALLOWED["G2"])
+        edge_offsets, targets, edge_types = _graph.group_edges_by_source(
+            graph.nodes, graph.source, graph.target, graph.edge
+        )
+        component, count = _graph.strongly_connected_components(
+            edge_offsets, targets, edge_types, ALLOWED["G2"]
+        )
         sizes = np.bincount(component, minlength=count)
         nodes = np.flatnonzero(sizes[component] > 1)
         order = np.lexsort((nodes, component[nodes], sizes[component[nodes]]))
@@ -293,60 +305,66 @@ class _CyclicComponents:
         )
         self._components: dict[str, NDArray[np.int32]] = {}
 
-    def list_transactions(self, part: int) -> list[int]:
+    def list_transactions(self, component: int) -> list[int]:
         """Return the transactions of a component."""
-        nodes = self.nodes[self.bounds[part] : self.bounds[part + 1]]
+        nodes = self.nodes[self.bounds[component] : self.bounds[component + 1]]
         return [int(node) for node in nodes if node < self.graph.transactions]
 
-    def find_components_with_cycle_type(self, family: str) -> NDArray[np.bool_]:
-        """Return a mask of the components that have a cycle of the type `family` or a more severe type.
+    def find_components_with_cycle_type(self, cycle_type: str) -> NDArray[np.bool_]:
+        """Return a mask of the components that have a cycle of the type `cycle_type` or a more severe type.
 
-        `family` is a name such as "G1c".
+        `cycle_type` is a name such as "G1c".
         """
-        rows = self.doubled if family == "G-nonadjacent" else self.plain
+        graph = self.doubled if cycle_type == "G-nonadjacent" else self.plain
         component, count = _graph.strongly_connected_components(
-            rows.first, rows.to, rows.how, ALLOWED[family]
+            graph.edge_offsets, graph.targets, graph.edge_types, ALLOWED[cycle_type]
         )
-        self._components[family] = component
+        self._components[cycle_type] = component
         cyclic = np.bincount(component, minlength=count)[component] > 1
-        starts = self.bounds[:-1] * (2 if family == "G-nonadjacent" else 1)
+        starts = self.bounds[:-1] * (2 if cycle_type == "G-nonadjacent" else 1)
         if not len(starts):
             return np.zeros(0, np.bool_)
         return np.logical_or.reduceat(cyclic, starts)
 
-    def find_shortest_cycle(self, family: str, part: int, steps: int) -> tuple[tuple[CycleStep, ...], int]:
-        """Find a shortest cycle of the type `family`, such as "G1c", in the component with the number `part`.
+    def find_shortest_cycle(
+        self, cycle_type: str, component_number: int, step_budget: int
+    ) -> tuple[tuple[CycleStep, ...], int]:
+        """Find a shortest cycle of `cycle_type`, such as "G1c", in one strongly connected component.
 
-        The search may examine about `steps` edges. Return the cycle, or () if none was found, and how much of
-        that budget is left.
+        The search may examine about `step_budget` edges. Return the cycle, or () if none was found, and how
+        much of that budget is left.
         """
-        doubled = family == "G-nonadjacent"
-        rows = self.doubled if doubled else self.plain
-        component = self._components[family if family != "G-single" else "G2"]
-        low, high = (rows.first[self.bounds[part : part + 2] * (2 if doubled else 1)]).tolist()
-        candidates = low + np.flatnonzero(_REQUIRED_EDGES[family][rows.how[low:high]])
-        candidates = candidates[np.argsort(rows.how[candidates] % KINDS != RW, kind="stable")]
+        doubled = cycle_type == "G-nonadjacent"
+        graph = self.doubled if doubled else self.plain
+        component = self._components[cycle_type if cycle_type != "G-single" else "G2"]
+        low, high = (
+            graph.edge_offsets[self.bounds[component_number : component_number + 2] * (2 if doubled else 1)]
+        ).tolist()
+        candidates = low + np.flatnonzero(_REQUIRED_EDGES[cycle_type][graph.edge_types[low:high]])
+        candidates = candidates[np.argsort(graph.edge_types[candidates] % KINDS != RW, kind="stable")]
         edges = np.empty(0, np.int64)
         # Try the weakest premises first, because such cycles are the easiest to understand.
         for premise in range(READ_COMMITTED, SERIALIZABLE + 1):
-            allowed = ALLOWED[family] & (premise >= _PREMISE)
-            edges, steps = _graph.find_shortest_cycle(rows, component, candidates, allowed, 2, steps)
-            if len(edges) or not steps or (allowed == ALLOWED[family]).all():
+            allowed = ALLOWED[cycle_type] & (premise >= _PREMISE)
+            edges, step_budget = _graph.find_shortest_cycle(
+                graph, component, candidates, allowed, 2, step_budget
+            )
+            if len(edges) or not step_budget or (allowed == ALLOWED[cycle_type]).all():
                 break
-        return self._convert_edges_to_cycle_steps(rows, edges, doubled), steps
+        return self._convert_edges_to_cycle_steps(graph, edges, doubled), step_budget
 
     def _convert_edges_to_cycle_steps(
-        self, rows: _graph.SparseGraph, edges: NDArray[np.int64], doubled: bool
+        self, graph: _graph.SparseGraph, edges: NDArray[np.int64], has_split_nodes: bool
     ) -> tuple[CycleStep, ...]:
-        """Convert a cycle of `edges` in the graph `rows` to one `CycleStep` per transaction on the cycle.
+        """Convert a cycle of `edges` in `graph` to one `CycleStep` per transaction on the cycle.
 
-        Nodes that are not transactions are skipped. `doubled` says that `rows` has two nodes for each
-        original node (see `_graph.build_snapshot_isolation_graph`).
+        Nodes that are not transactions are skipped. `has_split_nodes` says that `graph` has two nodes for
+        each original node (see `_graph.build_snapshot_isolation_graph`).
         """
         steps: list[CycleStep] = []
         for at in edges.tolist():
-            node = self.nodes[rows.origin[at] // (2 if doubled else 1)]
-            kind, premise = divmod(int(rows.how[at]), KINDS)[::-1]
+            node = self.nodes[graph.origin[at] // (2 if has_split_nodes else 1)]
+            kind, premise = divmod(int(graph.edge_types[at]), KINDS)[::-1]
             if kind != LINK:
                 steps.append(CycleStep(int(node), kind, premise))
         return normalize_cycle(steps)

@@ -164,23 +164,31 @@ def explain_undecided_guarantees(models: Collection[str]) -> str:
 
 
 def _build_constraints_for_missed_appends(
-    transactions: Transactions, appends: NDArray[np.bool_], place: Micros
+    transactions: Transactions, is_committed_append: NDArray[np.bool_], client_key_id: Micros
 ) -> Iterator[VersionConstraints]:
     """Yield an unsatisfiable constraint for each list read that lacks an element which its client knew.
 
     The client appended or read that element earlier, so the read is a violation in any order of versions. To
     express that, the constraint requires a version to be older than the initial state.
 
-    `appends` is a mask of the committed appends, and `place` numbers each micro-operation's (client, key)
-    pair.
+    `is_committed_append` is a mask of the committed appends, and `client_key_id` numbers each
+    micro-operation's (client, key) pair.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.owning_transactions]
     missed = _guarantees.find_reads_with_vanished_elements(
-        reads, appends, place, transactions.value, transactions.low, transactions.high, transactions.elements
+        reads,
+        is_committed_append,
+        client_key_id,
+        transactions.value,
+        transactions.low,
+        transactions.high,
+        transactions.elements,
     )
     for why, past in zip((READ_YOUR_WRITES, MONOTONIC_READS), missed, strict=True):
         read = np.flatnonzero(past >= 0)
-        yield _build_constraints(past[read], len(place) + transactions.key[read], why, past[read], read)
+        yield _build_constraints(
+            past[read], len(client_key_id) + transactions.key[read], why, past[read], read
+        )
 
 
 def _build_cross_key_constraints(
@@ -224,14 +232,18 @@ def _build_cross_key_constraints(
 
 
 def _build_constraints(
-    source: Micros, target: Micros, why: int, before: Micros, after: Micros
+    source: Micros, target: Micros, reason: int, earlier_micro_op: Micros, later_micro_op: Micros
 ) -> VersionConstraints:
-    return VersionConstraints(source, target, np.full(len(source), why, np.int8), before, after)
+    return VersionConstraints(
+        source, target, np.full(len(source), reason, np.int8), earlier_micro_op, later_micro_op
+    )
 
 
-def _select_constraints_by_reason(made: VersionConstraints, reasons: Sequence[int]) -> VersionConstraints:
-    kept = np.isin(made.why, reasons)
-    return VersionConstraints._make(column[kept] for column in made)
+def _select_constraints_by_reason(
+    constraints: VersionConstraints, reasons: Sequence[int]
+) -> VersionConstraints:
+    kept = np.isin(constraints.why, reasons)
+    return VersionConstraints._make(column[kept] for column in constraints)
 
 
 def _concatenate_constraints(parts: Sequence[VersionConstraints]) -> VersionConstraints:
@@ -239,23 +251,24 @@ def _concatenate_constraints(parts: Sequence[VersionConstraints]) -> VersionCons
 
 
 def _add_initial_state_and_list_order_constraints(
-    made: VersionConstraints, observed: _guarantees.ObservedVersions, micros: int
+    constraints: VersionConstraints, observed: _guarantees.ObservedVersions, micro_op_count: int
 ) -> VersionConstraints:
-    """Return the version-order constraints `made`, plus those that hold regardless of any session guarantee.
+    """Return the version-order `constraints`, plus those that hold regardless of any session guarantee.
 
     The added constraints say that a key's initial state is its oldest version, and that a list's versions
-    follow the order of its elements in `observed`. `micros` is the number of reads and writes in the history.
+    follow the order of its elements in `observed`. `micro_op_count` is the number of reads and writes in the
+    history.
     """
-    nothing = np.flatnonzero(made.target >= micros)
+    nothing = np.flatnonzero(constraints.target >= micro_op_count)
     older, newer = observed.older, observed.newer
     return VersionConstraints(
-        np.concatenate([made.source, older, made.target[nothing]]),
-        np.concatenate([made.target, newer, made.source[nothing]]),
+        np.concatenate([constraints.source, older, constraints.target[nothing]]),
+        np.concatenate([constraints.target, newer, constraints.source[nothing]]),
         np.concatenate(
-            [made.why, np.full(len(older), LISTED, np.int8), np.full(len(nothing), FIRST, np.int8)]
+            [constraints.why, np.full(len(older), LISTED, np.int8), np.full(len(nothing), FIRST, np.int8)]
         ),
-        np.concatenate([made.before, older, made.before[nothing]]),
-        np.concatenate([made.after, newer, made.after[nothing]]),
+        np.concatenate([constraints.before, older, constraints.before[nothing]]),
+        np.concatenate([constraints.after, newer, constraints.after[nothing]]),
     )
 
 
@@ -283,7 +296,11 @@ def _explain_constraint_cycles(
         )
         steps = []
         for at in found.tolist():
-            same = (source == rows.origin[at]) & (target == rows.to[at]) & (edges.why == rows.how[at])
+            same = (
+                (source == rows.origin[at])
+                & (target == rows.targets[at])
+                & (edges.why == rows.edge_types[at])
+            )
             steps.append(int(same.argmax()))
         cases.append(_build_case(transactions, edges, steps, anomaly))
     return cases
@@ -317,18 +334,18 @@ def _build_case(
     return AnomalyCase(transactions, anomaly, "; ".join(text), tuple(sorted(who)))
 
 
-def _describe_micro_operation(transactions: Transactions, micro: int) -> str:
-    transaction = transactions.find_owning_transaction(micro)
+def _describe_micro_operation(transactions: Transactions, micro_op: int) -> str:
+    transaction = transactions.find_owning_transaction(micro_op)
     f, key, value = transactions.decode_micro_operations(transaction)[
-        micro - int(transactions.begin[transaction])
+        micro_op - int(transactions.begin[transaction])
     ]
     if f == "append":
         return f"appended {format_transaction_value(value)} to {key}"
     return f"{'read' if f == 'r' else 'wrote'} {key} = {format_transaction_value(value)}"
 
 
-def _decode_value(transactions: Transactions, micro: int) -> Any:
-    return transactions.decode_value(int(transactions.value[micro]))
+def _decode_value(transactions: Transactions, micro_op: int) -> Any:
+    return transactions.decode_value(int(transactions.value[micro_op]))
 
 
 # Earlier names.

@@ -186,10 +186,12 @@ class ListAppendExplainer:
             return self._explain_wr_edge(step.transaction, to, one, other)
         return self._explain_rw_edge(step.transaction, to, one, other)
 
-    def _explain_ww_edge(self, a: int, b: int, one: str, other: str) -> EdgeExplanation:
+    def _explain_ww_edge(
+        self, source: int, target: int, source_name: str, target_name: str
+    ) -> EdgeExplanation:
         position = self.history.orders.position
-        for micro in self._list_micro_operations(b, reads=False):
-            for before in self._list_micro_operations(a, reads=False):
+        for micro in self._list_micro_operations(target, reads=False):
+            for before in self._list_micro_operations(source, reads=False):
                 if self._decode_key(before) != self._decode_key(micro):
                     continue
                 key, value, earlier = (
@@ -199,49 +201,60 @@ class ListAppendExplainer:
                 )
                 if position[micro] > position[before] >= 0:
                     return EdgeExplanation(
-                        f"{other} appended {value} to {key} after {one}'s {earlier}", key, earlier, value
+                        f"{target_name} appended {value} to {key} after {source_name}'s {earlier}",
+                        key,
+                        earlier,
+                        value,
                     )
                 if position[micro] < 0 <= position[before]:
                     why = (
-                        f"{other} appended {value} to {key}, and the longest list that was read there "
-                        f"has {one}'s {earlier}, not {value}"
+                        f"{target_name} appended {value} to {key}, and the longest list that was read there "
+                        f"has {source_name}'s {earlier}, not {value}"
                     )
                     return EdgeExplanation(why, key, earlier, value)
                 if position[micro] < 0:
                     why = (
-                        f"{one} missed what {other} appended, and both appended to {key} ({earlier} and "
+                        f"{source_name} missed what {target_name} appended, "
+                        f"and both appended to {key} ({earlier} and "
                         f"{value}), so {earlier} came first"
                     )
                     return EdgeExplanation(why, key, earlier, value)
         raise AssertionError("a ww edge follows from two appends")
 
-    def _explain_wr_edge(self, a: int, b: int, one: str, other: str) -> EdgeExplanation:
-        for micro in self._list_micro_operations(b, reads=True):
+    def _explain_wr_edge(
+        self, source: int, target: int, source_name: str, target_name: str
+    ) -> EdgeExplanation:
+        for micro in self._list_micro_operations(target, reads=True):
             history = self.history
             append = _lists.find_last_observed_append(
                 history.lists, history.orders, history.view, history.prefix, history.happened, micro
             )
-            if append >= 0 and history.lists.of[append] == a:
+            if append >= 0 and history.lists.of[append] == source:
                 key, value = self._decode_key(micro), self._decode_value(append)
                 return EdgeExplanation(
-                    f"{other} read {one}'s {value} in {key}",
+                    f"{target_name} read {source_name}'s {value} in {key}",
                     key,
                     value,
                     self.transactions.decode_list_as_recorded(micro),
                 )
         raise AssertionError("a wr edge follows from a read")
 
-    def _explain_rw_edge(self, a: int, b: int, one: str, other: str) -> EdgeExplanation:
+    def _explain_rw_edge(
+        self, source: int, target: int, source_name: str, target_name: str
+    ) -> EdgeExplanation:
         history = self.history
-        for read in self._list_micro_operations(a, reads=True):
-            for micro in self._list_micro_operations(b, reads=False):
+        for read in self._list_micro_operations(source, reads=True):
+            for micro in self._list_micro_operations(target, reads=False):
                 if history.lists.key[micro] != history.lists.key[read] or history.prefix[read] < 0:
                     continue
                 position = history.orders.position[micro]
                 if position < 0 or position >= history.prefix[read]:
                     key, value = self._decode_key(micro), self._decode_value(micro)
                     saw = self.transactions.decode_list_as_recorded(read)
-                    why = f"{one} read {key} = {format_transaction_value(saw)}, without {other}'s {value}"
+                    why = (
+                        f"{source_name} read {key} = {format_transaction_value(saw)}, "
+                        f"without {target_name}'s {value}"
+                    )
                     return EdgeExplanation(why, key, saw, value)
         raise AssertionError("an rw edge follows from a read and an append")
 
@@ -251,11 +264,11 @@ class ListAppendExplainer:
         span = range(int(begin[transaction]), int(begin[transaction + 1]))
         return [micro for micro in span if bool(self.history.lists.reads[micro]) == reads]
 
-    def _decode_key(self, micro: int) -> Any:
-        return self.transactions.keys[self.transactions.key[micro]]
+    def _decode_key(self, micro_op: int) -> Any:
+        return self.transactions.keys[self.transactions.key[micro_op]]
 
-    def _decode_value(self, micro: int) -> Any:
-        return self.transactions.decode_value(int(self.transactions.value[micro]))
+    def _decode_value(self, micro_op: int) -> Any:
+        return self.transactions.decode_value(int(self.transactions.value[micro_op]))
 
 
 # Earlier names.

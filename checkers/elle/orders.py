@@ -116,16 +116,20 @@ class _WriteOrderRefutation:
     uses: frozenset[AssumedWriteOrder]
 
     @classmethod
-    def from_cycle(cls, wrong: CycleUnderAssumedWriteOrder) -> _WriteOrderRefutation:
-        return cls((wrong,), frozenset(wrong.supposed.values()))
+    def from_cycle(cls, cycle: CycleUnderAssumedWriteOrder) -> _WriteOrderRefutation:
+        return cls((cycle,), frozenset(cycle.supposed.values()))
 
-    def combine_branches(self, other: _WriteOrderRefutation, pair: _Pair) -> _WriteOrderRefutation:
+    def combine_branches(
+        self, other: _WriteOrderRefutation, opposite_assumptions: _Pair
+    ) -> _WriteOrderRefutation:
         """Combine the refutations of both orders of two writes, A and B, into one proof.
 
-        `self` refutes "A before B", and `other` refutes "B before A". `pair` has these two assumptions. One
-        of them must be true, so the combined proof depends on neither.
+        `self` refutes "A before B", and `other` refutes "B before A". `opposite_assumptions` has these two
+        assumptions. One of them must be true, so the combined proof depends on neither.
         """
-        return _WriteOrderRefutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
+        return _WriteOrderRefutation(
+            self.wrong + other.wrong, (self.uses | other.uses) - set(opposite_assumptions)
+        )
 
 
 def find_anomalies(
@@ -162,46 +166,54 @@ def find_anomalies(
 
 
 def _find_unavoidable_cycles(
-    history: HistoryWithDependencies, family: str, level: int, attempt: witness.AcyclicOrderSearchResult
+    history: HistoryWithDependencies,
+    cycle_type: str,
+    level: int,
+    heuristic_result: witness.AcyclicOrderSearchResult,
 ) -> list[AnomalyCase]:
-    """Return examples which show that every order of the writes causes a cycle of the type `family`.
+    """Return examples which show that every order of the writes causes a cycle of the type `cycle_type`.
 
     Return [] if some order causes none. `level` 1 adds process order to the dependencies, and 2 adds
     real-time order. Raises SearchLimitExceeded if the search gives up.
 
-    `attempt` is the result of an earlier, heuristic search, whose last order is tried first. If the history
-    is long, only the transactions that the heuristic failed to order are searched.
+    `heuristic_result` is the result of an earlier, heuristic search, whose last order is tried first. If the
+    history is long, only the transactions that the heuristic failed to order are searched.
     """
     if len(history.transactions) <= TRANSACTIONS_MAX:
-        return _build_cases(history, _prove_every_write_order_cyclic(attempt.turn, history, family, level))
-    if attempt.stuck is not None:
-        part = history.select_transactions(attempt.stuck)
-        if wrong := _prove_every_write_order_cyclic(
-            attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level
+        return _build_cases(
+            history, _prove_every_write_order_cyclic(heuristic_result.turn, history, cycle_type, level)
+        )
+    if heuristic_result.stuck is not None:
+        part = history.select_transactions(heuristic_result.stuck)
+        if conditional_cycles := _prove_every_write_order_cyclic(
+            heuristic_result.turn[np.flatnonzero(heuristic_result.stuck)], part, cycle_type, level
         ):
-            return _build_cases(part, wrong)
+            return _build_cases(part, conditional_cycles)
     raise SearchLimitExceeded(
         f"{UNOBSERVED_ORDER}, and not all orders of more than {TRANSACTIONS_MAX} transactions are tried"
     )
 
 
 def _prove_every_write_order_cyclic(
-    turn: NDArray[np.int64], history: HistoryWithDependencies, family: str, level: int
+    guessed_position: NDArray[np.int64], history: HistoryWithDependencies, cycle_type: str, level: int
 ) -> tuple[CycleUnderAssumedWriteOrder, ...]:
     return refute_all_write_orders(
-        history.build_dependency_graph(level), family, level, _sort_writes_by_guessed_order(turn, history)
+        history.build_dependency_graph(level),
+        cycle_type,
+        level,
+        _sort_writes_by_guessed_order(guessed_position, history),
     )
 
 
 def _sort_writes_by_guessed_order(
-    turn: NDArray[np.int64], history: HistoryWithDependencies
+    guessed_position: NDArray[np.int64], history: HistoryWithDependencies
 ) -> list[list[Write]]:
     """Return each key's writes of unknown order, sorted by a guessed serial order of the transactions.
 
-    `turn[t]` is the position of transaction t in the guessed order.
+    `guessed_position[t]` is the position of transaction t in the guessed order.
     """
     return [
-        sorted(writes, key=lambda write: turn[write.transaction])
+        sorted(writes, key=lambda write: guessed_position[write.transaction])
         for writes in history.list_unordered_writes()
     ]
 
@@ -269,11 +281,11 @@ _EVERY = np.ones(KINDS * (ASSUMED + 1), np.bool_)
 class _WriteOrderSearch:
     """A backtracking search for an order of the writes that causes no cycle of one type, such as "G2"."""
 
-    def __init__(self, graph: Graph, family: str, level: int) -> None:
+    def __init__(self, graph: Graph, cycle_type: str, level: int) -> None:
         self._graph = graph
-        self._family = family
+        self._family = cycle_type
         self._level = level
-        self._twice = family == "G-nonadjacent"
+        self._twice = cycle_type == "G-nonadjacent"
         """Whether each transaction has a second node, for paths that enter it by an anti-dependency."""
         self._left = WORK_MAX
         self.explained: _TransitiveClosure | None = None
@@ -312,50 +324,51 @@ class _WriteOrderSearch:
                 reach[node] |= reach[target]
         return _TransitiveClosure(reach, None)
 
-    def list_write_order_choices(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
+    def list_write_order_choices(self, writes_by_key: Sequence[Sequence[Write]]) -> list[_Pair]:
         """Return the assumptions ("A before B", "B before A") for every two writes A and B of one key.
 
-        `keys` has a list of writes for each key. Raises SearchLimitExceeded if there are too many pairs.
+        `writes_by_key` has a list of writes for each key. Raises SearchLimitExceeded if there are too many
+        pairs.
         """
-        self._spend_work_budget(sum(len(writes) ** 2 for writes in keys))
-        pairs = (pair for writes in keys for pair in combinations(writes, 2))
+        self._spend_work_budget(sum(len(writes) ** 2 for writes in writes_by_key))
+        pairs = (pair for writes in writes_by_key for pair in combinations(writes, 2))
         return [(AssumedWriteOrder(one, other), AssumedWriteOrder(other, one)) for one, other in pairs]
 
-    def sort_topologically(self, known: _TransitiveClosure) -> list[int]:
-        """Return the transactions in a topological order of the transitive closure `known`.
+    def sort_topologically(self, closure: _TransitiveClosure) -> list[int]:
+        """Return the transactions in a topological order of the transitive `closure`.
 
         They are sorted by the number of nodes that each reaches, greatest first.
         """
         copies = 2 if self._twice else 1
-        leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
+        leads_to = [closure.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
     def refute_remaining_write_orders(
-        self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
+        self, closure: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
     ) -> _WriteOrderRefutation | None:
         """Try to prove that every way of ordering the `undecided` pairs of writes causes a cycle.
 
-        `known` is the transitive closure of the dependencies so far, and `depth` is the recursion depth.
+        `closure` is the transitive closure of the dependencies so far, and `depth` is the recursion depth.
         Return the proof. If some order causes no cycle, store its closure in `self.explained` and return
         None. Raises SearchLimitExceeded if the search gives up.
         """
         forced: list[_ForcedOrders] = []
-        known, undecided, proof = self._add_forced_write_orders(known, undecided, forced)
+        closure, undecided, proof = self._add_forced_write_orders(closure, undecided, forced)
         if proof is None and undecided:
-            proof = self._refute_both_write_orders(known, undecided, depth)
+            proof = self._refute_both_write_orders(closure, undecided, depth)
         elif proof is None:
-            self.explained = known
+            self.explained = closure
         for pair, right, opposite in reversed(forced):
             if proof is not None and right in proof.uses:
                 proof = proof.combine_branches(_WriteOrderRefutation.from_cycle(opposite()), pair)
         return proof
 
     def _add_forced_write_orders(
-        self, known: _TransitiveClosure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
+        self, closure: _TransitiveClosure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
     ) -> tuple[_TransitiveClosure, Sequence[_Pair], _WriteOrderRefutation | None]:
         """Decide each `undecided` pair of writes for which one of the two orders would create a cycle.
 
-        The other order is added to the transitive closure `known`, and recorded in `forced`. That can decide
+        The other order is added to the transitive `closure`, and recorded in `forced`. That can decide
         further pairs, so this repeats until nothing changes.
 
         Return the new closure, the pairs that are still undecided, and a proof of contradiction if a cycle
@@ -368,12 +381,12 @@ class _WriteOrderSearch:
             for pair in left:
                 one, other = pair
                 wrong, otherwise = (
-                    self._find_cycle_from_assumption(known, one),
-                    self._find_cycle_from_assumption(known, other),
+                    self._find_cycle_from_assumption(closure, one),
+                    self._find_cycle_from_assumption(closure, other),
                 )
                 if wrong is not None and otherwise is not None:
                     return (
-                        known,
+                        closure,
                         still,
                         _WriteOrderRefutation.from_cycle(wrong()).combine_branches(
                             _WriteOrderRefutation.from_cycle(otherwise()), pair
@@ -387,16 +400,16 @@ class _WriteOrderSearch:
                     still.append(pair)
                     continue
                 forced.append((pair, right, opposite))
-                after = self._add_assumed_write_order(known, right)
+                after = self._add_assumed_write_order(closure, right)
                 if isinstance(after, CycleUnderAssumedWriteOrder):
-                    return known, still, _WriteOrderRefutation.from_cycle(after)
-                news = news or after is not known
-                known = after
+                    return closure, still, _WriteOrderRefutation.from_cycle(after)
+                news = news or after is not closure
+                closure = after
             undecided = still
-        return known, undecided, None
+        return closure, undecided, None
 
     def _refute_both_write_orders(
-        self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
+        self, closure: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
     ) -> _WriteOrderRefutation | None:
         """Branch on the first `undecided` pair of writes: assume each of its two orders in turn, and recurse.
 
@@ -407,52 +420,53 @@ class _WriteOrderSearch:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
         pair, *rest = undecided
         proofs: list[_WriteOrderRefutation] = []
-        for supposition in pair:
-            after = self._add_assumed_write_order(known, supposition)
+        for assumption in pair:
+            after = self._add_assumed_write_order(closure, assumption)
             if isinstance(after, CycleUnderAssumedWriteOrder):
                 proof: _WriteOrderRefutation | None = _WriteOrderRefutation.from_cycle(after)
             else:
                 proof = self.refute_remaining_write_orders(after, rest, depth + 1)
-            if proof is None or supposition not in proof.uses:
+            if proof is None or assumption not in proof.uses:
                 return proof
             proofs.append(proof)
         return proofs[0].combine_branches(proofs[1], pair)
 
     def _find_cycle_from_assumption(
-        self, known: _TransitiveClosure, supposition: AssumedWriteOrder
+        self, closure: _TransitiveClosure, assumption: AssumedWriteOrder
     ) -> Callable[[], CycleUnderAssumedWriteOrder] | None:
-        """Check whether `supposition`, an assumed order of two writes, creates a cycle in the graph `known`.
+        """Check whether `assumption`, an assumed order of two writes, creates a cycle in `closure`.
 
         Each edge that the assumption implies is tested on its own. Return None if none creates a cycle.
         Otherwise return a function that builds the cycle, so that this work is done only if the cycle is
         needed.
         """
-        for edge in supposition.edges:
+        for edge in assumption.edges:
             for source, target in self._to_search_graph_edges(edge):
                 self._spend_work_budget(1)
-                if known.reach[target] >> source & 1:
-                    return partial(self._build_cycle, known, supposition, edge, source, target)
+                if closure.reach[target] >> source & 1:
+                    return partial(self._build_cycle, closure, assumption, edge, source, target)
         return None
 
     def _add_assumed_write_order(
-        self, known: _TransitiveClosure, supposition: AssumedWriteOrder
+        self, closure: _TransitiveClosure, assumption: AssumedWriteOrder
     ) -> _TransitiveClosure | CycleUnderAssumedWriteOrder:
-        """Return the transitive closure `known`, extended by an assumed order of two writes.
+        """Return the transitive `closure`, extended by an assumed order of two writes.
 
-        If the assumption creates a cycle, return that cycle instead. If it adds nothing new, return `known`
+        If the assumption creates a cycle, return that cycle instead. If it adds nothing new, return `closure`
         itself.
         """
-        after = known
-        for edge in supposition.edges:
+        after = closure
+        for edge in assumption.edges:
             for source, target in self._to_search_graph_edges(edge):
                 if after.reach[target] >> source & 1:
-                    return self._build_cycle(after, supposition, edge, source, target)
+                    return self._build_cycle(after, assumption, edge, source, target)
                 if after.reach[source] >> target & 1:
                     continue
                 new = after.reach[target]
                 self._spend_work_budget(len(self._out))
                 after = _TransitiveClosure(
-                    [bits | new if bits >> source & 1 else bits for bits in after.reach], (supposition, known)
+                    [bits | new if bits >> source & 1 else bits for bits in after.reach],
+                    (assumption, closure),
                 )
         return after
 
@@ -469,27 +483,27 @@ class _WriteOrderSearch:
             return ((2 * source, 2 * target + 1),)
         return (2 * source, 2 * target), (2 * source + 1, 2 * target)
 
-    def _spend_work_budget(self, rounds: int) -> None:
-        self._left -= rounds
+    def _spend_work_budget(self, iterations: int) -> None:
+        self._left -= iterations
         if self._left < 0:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
 
     def _build_cycle(
         self,
-        known: _TransitiveClosure,
-        supposition: AssumedWriteOrder,
+        closure: _TransitiveClosure,
+        assumption: AssumedWriteOrder,
         edge: tuple[int, int, int],
         source: int,
         target: int,
     ) -> CycleUnderAssumedWriteOrder:
-        """Return a shortest cycle through `edge`, which follows from the assumed write order `supposition`.
+        """Return a shortest cycle through `edge`, which follows from the assumed write order `assumption`.
 
         `source` and `target` are the edge's nodes in the search graph. The rest of the cycle consists of
-        known dependencies, and of edges that follow from `supposition` or from the assumptions in `known`.
+        known dependencies, and of edges that follow from `assumption` or from the assumptions in `closure`.
         """
-        why = {edge: supposition}
+        why = {edge: assumption}
         out: dict[int, list[tuple[int, int]]] = {}
-        at = _TransitiveClosure([], (supposition, known))
+        at = _TransitiveClosure([], (assumption, closure))
         while at.supposed is not None:
             one, at = at.supposed
             for other in one.edges:
@@ -526,26 +540,27 @@ class _WriteOrderSearch:
 
 
 def _build_cases(
-    history: HistoryWithDependencies, wrong: Sequence[CycleUnderAssumedWriteOrder]
+    history: HistoryWithDependencies, conditional_cycles: Sequence[CycleUnderAssumedWriteOrder]
 ) -> list[AnomalyCase]:
     return [
-        _build_case(history.make_edge_explainer(), one, number, len(wrong))
-        for number, one in enumerate(wrong[:CASES_MAX], 1)
+        _build_case(history.make_edge_explainer(), one, number, len(conditional_cycles))
+        for number, one in enumerate(conditional_cycles[:CASES_MAX], 1)
     ]
 
 
 def _build_case(
-    explainer: EdgeExplainer, wrong: CycleUnderAssumedWriteOrder, number: int, cases: int
+    explainer: EdgeExplainer, cycle: CycleUnderAssumedWriteOrder, case_number: int, case_count: int
 ) -> AnomalyCase:
     return build_cycle_case(
-        _AssumedEdgeExplainer(explainer, wrong.supposed),
-        wrong.cycle,
+        _AssumedEdgeExplainer(explainer, cycle.supposed),
+        cycle.cycle,
         lambda names: (
-            f"The order of some writes was not observed, and every order gives such a cycle. Case {number} "
-            f"of {cases}, if "
+            "The order of some writes was not observed, and every order gives such a cycle. "
+            f"Case {case_number} "
+            f"of {case_count}, if "
             + " and ".join(
                 _describe_assumption(explainer.transactions, names, one)
-                for one in dict.fromkeys(wrong.supposed.values())
+                for one in dict.fromkeys(cycle.supposed.values())
             )
             + ". "
         ),
@@ -566,13 +581,13 @@ class _AssumedEdgeExplainer:
     def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
         if step.premise != ASSUMED:
             return self.explainer.reason(names, level, step, to)
-        supposition = self.supposed[step.transaction, to, step.kind]
-        columns, first = self.transactions, supposition.first
+        assumption = self.supposed[step.transaction, to, step.kind]
+        columns, first = self.transactions, assumption.first
         key = columns.keys[columns.key[first.micro]]
         value, later = (
-            columns.decode_value(int(columns.value[write.micro])) for write in (first, supposition.second)
+            columns.decode_value(int(columns.value[write.micro])) for write in (first, assumption.second)
         )
-        text = _describe_assumption(columns, names, supposition)
+        text = _describe_assumption(columns, names, assumption)
         if step.kind == WW:
             return EdgeExplanation(f"supposing that {text}, which no read shows", key, value, later)
         read = (
@@ -583,13 +598,13 @@ class _AssumedEdgeExplainer:
 
 
 def _describe_assumption(
-    columns: Transactions, names: TransactionNames, supposition: AssumedWriteOrder
+    transactions: Transactions, names: TransactionNames, assumption: AssumedWriteOrder
 ) -> str:
     one, other = (
-        f"{names[write.transaction]}'s {columns.decode_value(int(columns.value[write.micro]))}"
-        for write in (supposition.first, supposition.second)
+        f"{names[write.transaction]}'s {transactions.decode_value(int(transactions.value[write.micro]))}"
+        for write in (assumption.first, assumption.second)
     )
-    return f"{one} came before {other} in {columns.keys[columns.key[supposition.first.micro]]}"
+    return f"{one} came before {other} in {transactions.keys[transactions.key[assumption.first.micro]]}"
 
 
 # Earlier names.

@@ -68,13 +68,13 @@ def _split_transactions(history: HistoryWithDependencies) -> Transactions:
     )
 
 
-def _map_case_to_original_transactions(transactions: Transactions, of_halves: AnomalyCase) -> AnomalyCase:
+def _map_case_to_original_transactions(transactions: Transactions, split_case: AnomalyCase) -> AnomalyCase:
     """Convert an example of an anomaly among split transactions to an example among the original ones.
 
     `_split_transactions` splits each of `transactions` into a reading half and a writing half, and
-    `of_halves` is an anomaly that was found among those halves.
+    `split_case` is an anomaly that was found among those halves.
     """
-    chosen = sorted({half // 2 for half in of_halves.transactions})
+    chosen = sorted({half // 2 for half in split_case.transactions})
     names = TransactionNames(transactions, chosen)
     who = "; ".join(f"{name}: {describe_transaction(transactions, one)}" for one, name in names.items())
     why = "in every commit order, one of them saw a transaction but missed an earlier one"

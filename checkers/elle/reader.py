@@ -72,7 +72,7 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
     from splitbrain.checkers.elle import _scan
 
     size = path.stat().st_size  # less than the content if the file is compressed
-    tape = _new_scan_state()
+    scan_state = _new_scan_state()
     buffer = np.empty(PIECE_BYTES, np.uint8)
     kept = base = 0  # bytes in the buffer, and where they begin in the file
     strict = files.is_stored_run(path)
@@ -82,11 +82,13 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
             filled = kept + came
             at = 0
             while True:
-                status, more = _scan.parse_history_chunk(tape, buffer[at:], filled - at, base + at, strict)
+                status, more = _scan.parse_history_chunk(
+                    scan_state, buffer[at:], filled - at, base + at, strict
+                )
                 at += more
                 if status != _scan.GROW:
                     break
-                tape = _grow_scan_state(tape, size / max(1, base + at))
+                scan_state = _grow_scan_state(scan_state, size / max(1, base + at))
             if status == _scan.UNSUPPORTED_INPUT or (status == _scan.MORE and not came):
                 return None
             if not came:
@@ -96,12 +98,12 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
             base += at
             if kept == len(buffer):
                 buffer = np.concatenate([buffer, np.empty_like(buffer)])
-    if tape.used[_scan.ENCLOSED] == _scan.OPENED:
+    if scan_state.used[_scan.ENCLOSED] == _scan.OPENED:
         return None
-    transactions = _build_transactions(path, tape)
+    transactions = _build_transactions(path, scan_state)
     skipped = [
-        _decode_interned_string(tape, atom).removeprefix(":")
-        for atom in tape.fields[: tape.used[_scan.FIELDS]].tolist()
+        _decode_interned_string(scan_state, atom).removeprefix(":")
+        for atom in scan_state.fields[: scan_state.used[_scan.FIELDS]].tolist()
     ]
     skipped = [name for name in skipped if name not in ("version", "exception")]
     if transactions is None or not all(map(roles.is_safe_to_ignore, skipped)):
@@ -113,12 +115,12 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
     return transactions
 
 
-def _decode_interned_string(tape: ScanState, atom: int) -> str:
+def _decode_interned_string(scan_state: ScanState, string_id: int) -> str:
     from splitbrain.checkers.elle._scan import ATOM
 
-    at = atom - ATOM
+    at = string_id - ATOM
     return (
-        tape.atom_bytes[tape.atom_end[at - 1] if at else 0 : tape.atom_end[at]]
+        scan_state.atom_bytes[scan_state.atom_end[at - 1] if at else 0 : scan_state.atom_end[at]]
         .tobytes()
         .decode(errors="replace")
     )
@@ -154,15 +156,15 @@ def _new_scan_state() -> ScanState:
     )
 
 
-def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
-    """Return a copy of the parser's state `tape` in which the arrays that have filled up are larger.
+def _grow_scan_state(scan_state: ScanState, growth_estimate: float) -> ScanState:
+    """Return a copy of `scan_state` in which the arrays that have filled up are larger.
 
-    `share` is the file's size divided by the bytes read so far. It is used to estimate how much room is
-    needed.
+    `growth_estimate` is the file's size divided by the bytes read so far. It is used to estimate how much
+    room is needed.
     """
     from splitbrain.checkers.elle import _scan
 
-    full = int(tape.used[_scan.FULL])
+    full = int(scan_state.used[_scan.FULL])
     columns = {
         _scan.EVENTS: ("type", "process", "f", "time", "micro", "counts", "offset"),
         _scan.MICRO: ("kind", "key", "value", "low", "high"),
@@ -172,20 +174,20 @@ def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
     }[full]
     larger = {}
     for name in columns:
-        column = getattr(tape, name)
-        needed = max(2 * len(column), int(1.05 * min(share, 64.0) * len(column)))
+        column = getattr(scan_state, name)
+        needed = max(2 * len(column), int(1.05 * min(growth_estimate, 64.0) * len(column)))
         room = 2 * len(column) if full in (_scan.ATOMS, _scan.TOKENS) else needed
         larger[name] = np.empty(room, column.dtype)
         larger[name][: len(column)] = column
     if full == _scan.ATOMS:
         larger["atom_slots"][:] = -1
-    grown = tape._replace(**larger)
+    grown = scan_state._replace(**larger)
     if full == _scan.ATOMS:
         _scan.rebuild_string_table(grown)
     return grown
 
 
-def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
+def _build_transactions(path: Path, scan_state: ScanState) -> Transactions | None:
     """Convert the scanner's output to transactions.
 
     Return None if the history is malformed, or has operations that are not transactions.
@@ -193,22 +195,22 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
     from splitbrain.checkers.elle import _scan
     from splitbrain.checkers.linearizability._zones import intern_values
 
-    events = int(tape.used[_scan.EVENTS])
-    sorts = bool((np.diff(tape.time[:events]) < 0).any())
+    events = int(scan_state.used[_scan.EVENTS])
+    sorts = bool((np.diff(scan_state.time[:events]) < 0).any())
     if sorts:
         # Ties go to the process that appears first in the file, as in the general reader.
-        _, appearance, owner = np.unique(tape.process[:events], return_index=True, return_inverse=True)
-        order = order_by_time(tape.time[:events], appearance[owner], tape.type[:events])
-        if not len(order) or (tape.time[:events] < 0).any():
+        _, appearance, owner = np.unique(scan_state.process[:events], return_index=True, return_inverse=True)
+        order = order_by_time(scan_state.time[:events], appearance[owner], scan_state.type[:events])
+        if not len(order) or (scan_state.time[:events] < 0).any():
             return None
         columns = ("type", "process", "f", "time", "micro", "counts", "offset")
-        tape = tape._replace(**{name: getattr(tape, name)[order] for name in columns})
-    type_, process, count = tape.type[:events], tape.process[:events], tape.counts[:events]
+        scan_state = scan_state._replace(**{name: getattr(scan_state, name)[order] for name in columns})
+    type_, process, count = scan_state.type[:events], scan_state.process[:events], scan_state.counts[:events]
     clients = process >= 0
     codes = np.full(events, -1, np.int64)
     codes[clients] = intern_values(np.zeros(int(clients.sum()), np.int32), process[clients])
     broken, partner = _scan.pair_invocations_with_completions(
-        type_, codes, tape.f[:events], int(codes.max(initial=-1)) + 1
+        type_, codes, scan_state.f[:events], int(codes.max(initial=-1)) + 1
     )
     if broken >= 0:
         return None
@@ -217,40 +219,40 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
     outcome = np.where(complete >= 0, type_[complete], np.int8(OPEN)).astype(np.int8)
     value_event = np.where(outcome == OK, complete, invoke)
     if (count[value_event] == _scan.NO_TRANSACTION).any() or not _scan.do_completions_match_invocations(
-        tape, invoke, complete, outcome
+        scan_state, invoke, complete, outcome
     ):
         return None
     begin = np.concatenate([[0], np.cumsum(count[value_event])])
-    which = np.repeat(tape.micro[value_event] - begin[:-1], count[value_event]) + np.arange(begin[-1])
-    raw = tape.key[which]
+    which = np.repeat(scan_state.micro[value_event] - begin[:-1], count[value_event]) + np.arange(begin[-1])
+    raw = scan_state.key[which]
     key = intern_values(np.zeros(len(raw), np.int32), raw)
     first = np.zeros(int(key.max(initial=-1)) + 1, np.int64)
     first[key[::-1]] = raw[::-1]
-    ends = tape.atom_end[: int(tape.used[_scan.ATOMS])].tolist()
-    text = tape.atom_bytes[: int(tape.used[_scan.ATOM_BYTES])].tobytes()
+    ends = scan_state.atom_end[: int(scan_state.used[_scan.ATOMS])].tolist()
+    text = scan_state.atom_bytes[: int(scan_state.used[_scan.ATOM_BYTES])].tobytes()
     try:
         atoms = [text[low:high].decode() for low, high in zip([0, *ends], ends, strict=False)]
     except UnicodeDecodeError:
         return None
     return Transactions(
         source=str(path),
-        time=tape.time[:events].copy(),
+        time=scan_state.time[:events].copy(),
         invoke=invoke,
         complete=complete,
         outcome=outcome,
         process=process[invoke],
         begin=begin.astype(np.int64),
-        kind=tape.kind[which],
+        kind=scan_state.kind[which],
         key=key,
-        value=tape.value[which],
-        low=tape.low[which],
-        high=tape.high[which],
-        elements=tape.elements[: int(tape.used[_scan.ELEMENTS])],
+        value=scan_state.value[which],
+        low=scan_state.low[which],
+        high=scan_state.high[which],
+        elements=scan_state.elements[: int(scan_state.used[_scan.ELEMENTS])],
         keys=strip_keyword_colons(
             [atoms[one - _scan.ATOM] if one >= _scan.ATOM else one for one in first.tolist()]
         ),
         atoms=strip_keyword_colons(atoms),
-        line=partial(_find_line_number, path, tape.offset[:events].copy()),
+        line=partial(_find_line_number, path, scan_state.offset[:events].copy()),
         by_time=sorts,
     )
 

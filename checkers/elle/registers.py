@@ -147,8 +147,8 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _include_related_transactions(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """Return the mask of transactions `chosen`, extended by the transactions that are related to them.
+    def _include_related_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
+        """Return the mask of transactions `selected`, extended by the transactions that are related to them.
 
         A transaction is related if it read from a chosen one, or a chosen one read from it. The transactions
         that ran during the same period as the chosen ones are added too, unless there are more than PART_MAX
@@ -157,10 +157,10 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         transactions, registers = self.transactions, self.registers
         reads = self.reads[self.saw[self.reads] >= 0]
         reader, writer = registers.of[reads], registers.of[self.saw[reads]]
-        around = chosen.copy()
-        around[writer[chosen[reader]]] = True
-        around[reader[chosen[writer]]] = True
-        first, last = transactions.invoke[chosen].min(), transactions.complete[chosen].max()
+        around = selected.copy()
+        around[writer[selected[reader]]] = True
+        around[reader[selected[writer]]] = True
+        first, last = transactions.invoke[selected].min(), transactions.complete[selected].max()
         begun = transactions.invoke <= last
         meanwhile = begun & ((transactions.complete >= first) | (transactions.complete < 0))
         return around | meanwhile if meanwhile.sum() <= PART_MAX else around
@@ -277,28 +277,32 @@ class DependencyInference:
             return
         plain = every & (np.arange(len(every)) % _graph.KINDS != RW)
         # Also infer rw edges first: later rounds skip the transactions that are already on a cycle.
-        sums: _Sums = {}
-        self._run_round(premise, plain, (("overwriters", RW),), sums)
+        clock_sums: _Sums = {}
+        self._run_round(premise, plain, (("overwriters", RW),), clock_sums)
         self._run_rounds_until_stable(premise, plain, (("overwriters", WW), ("overwritten", WW)))
-        self._run_round(premise, plain, (("overwriters", RW),), sums)
+        self._run_round(premise, plain, (("overwriters", RW),), clock_sums)
 
     def _run_rounds_until_stable(
-        self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...]
+        self, assumed_isolation: int, allowed_edge_types: NDArray[np.bool_], rules: tuple[_Rule, ...]
     ) -> None:
-        sums: _Sums = {}
+        clock_sums: _Sums = {}
         for _ in range(ROUNDS_MAX):
-            if not self._run_round(premise, allowed, rules, sums):
+            if not self._run_round(assumed_isolation, allowed_edge_types, rules, clock_sums):
                 return
         self.finished = False
 
     def _run_round(
-        self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...], sums: _Sums
+        self,
+        assumed_isolation: int,
+        allowed_edge_types: NDArray[np.bool_],
+        rules: tuple[_Rule, ...],
+        clock_sums: _Sums,
     ) -> bool:
         """Apply each of the inference `rules` once, and return whether that added an edge to the graph.
 
-        The rules follow only the edge types in the mask `allowed`. `premise` is the isolation level that they
-        assume. `sums` carries checksums of the transactions' vector clocks from round to round, so that
-        transactions whose clocks have not changed are skipped.
+        The rules follow only the edge types in the mask `allowed_edge_types`. `assumed_isolation` is the
+        isolation level that they assume. `clock_sums` carries checksums of the transactions' vector clocks
+        from round to round, so that transactions whose clocks have not changed are skipped.
         """
         graph, chains = self.graph, self._chains
         self._work -= len(graph.edge) * chains.number * len(rules)
@@ -306,12 +310,12 @@ class DependencyInference:
             self.finished = False
             return False
         rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
-        component, count = _graph.strongly_connected_components(*rows, allowed)
-        lonely = (
+        component, count = _graph.strongly_connected_components(*rows, allowed_edge_types)
+        is_on_no_cycle = (
             np.bincount(component, minlength=count)[component] == 1
         )  # skip nodes on a cycle, from which anything would follow
-        walk = _inference.TopologicallySortedGraph(
-            *rows, allowed, component, np.argsort(component, kind="stable")
+        sorted_graph = _inference.TopologicallySortedGraph(
+            *rows, allowed_edge_types, component, np.argsort(component, kind="stable")
         )
         room = 4 * len(self._reads.key) + 1024
         inferred = _inference.InferredEdges(
@@ -322,14 +326,14 @@ class DependencyInference:
         )
         used = 0
         width = min(_inference.CLOCK, -(-chains.number // 8) * 8)
-        clock = np.empty((graph.nodes, width), np.int32)
-        for block in range(0, chains.number, _inference.CLOCK):
+        clocks = np.empty((graph.nodes, width), np.int32)
+        for first_chain in range(0, chains.number, _inference.CLOCK):
             for rule, kind in rules:
                 if rule == "overwriters":
-                    _inference.fill_successor_clocks(walk, chains, block, clock)
+                    _inference.compute_successor_vector_clocks(sorted_graph, chains, first_chain, clocks)
                 else:
-                    _inference.fill_predecessor_clocks(walk, chains, block, clock)
-                known = sums.get((rule, block))
+                    _inference.compute_predecessor_vector_clocks(sorted_graph, chains, first_chain, clocks)
+                known = clock_sums.get((rule, first_chain))
                 if known is None:
                     known = np.full(graph.nodes, _inference.NO_SUM, np.int64)
                 infer = _inference.infer_rw_edges if rule == "overwriters" else _inference.infer_ww_edges
@@ -337,17 +341,17 @@ class DependencyInference:
                     self._reads,
                     self._writers,
                     chains,
-                    lonely,
-                    block,
-                    clock,
+                    is_on_no_cycle,
+                    first_chain,
+                    clocks,
                     known,
                     kind,
-                    premise,
+                    assumed_isolation,
                     inferred,
                     used,
                 )
                 if chains.number <= SUMS_MAX:
-                    sums[rule, block] = known
+                    clock_sums[rule, first_chain] = known
         if not used:
             return False
         added = Graph(
@@ -357,7 +361,7 @@ class DependencyInference:
             inferred.target[:used],
             inferred.edge[:used],
         )
-        self.rounds.append(InferenceRound(len(graph.edge), inferred.read[:used].copy(), allowed))
+        self.rounds.append(InferenceRound(len(graph.edge), inferred.read[:used].copy(), allowed_edge_types))
         self.graph = graph.with_edges(added)
         return True
 
@@ -388,9 +392,9 @@ def _partition_into_chains(
         rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
         every = np.ones(_graph.KINDS, np.bool_)
         component, count = _graph.strongly_connected_components(*rows, every)
-        lonely = np.bincount(component, minlength=count)[component] == 1
+        is_on_no_cycle = np.bincount(component, minlength=count)[component] == 1
         return _inference.partition_into_paths(
-            *rows, every, component, lonely & history.happened, len(transactions)
+            *rows, every, component, is_on_no_cycle & history.happened, len(transactions)
         )
     if level == 1:
         from splitbrain.checkers.linearizability._zones import intern_values
@@ -435,40 +439,40 @@ class RwRegisterExplainer:
         return self._explain_edge(names, level, step, to, NESTED_MAX)
 
     def _explain_edge(
-        self, names: TransactionNames, level: int, step: CycleStep, to: int, depth: int
+        self, names: TransactionNames, level: int, step: CycleStep, target: int, depth: int
     ) -> EdgeExplanation:
         kind = KIND_NAMES[step.kind]
         if kind in ("process", "realtime"):
-            return explain_process_or_realtime_edge(self.transactions, names, step.transaction, to, kind)
+            return explain_process_or_realtime_edge(self.transactions, names, step.transaction, target, kind)
         if kind == "wr":
-            return self._explain_wr_edge(names, step.transaction, to)
-        return self._explain_inferred_edge(names, level, step, to, depth)
+            return self._explain_wr_edge(names, step.transaction, target)
+        return self._explain_inferred_edge(names, level, step, target, depth)
 
-    def _explain_wr_edge(self, names: TransactionNames, a: int, b: int) -> EdgeExplanation:
-        for micro in self._list_micro_operations(b):
+    def _explain_wr_edge(self, names: TransactionNames, writer: int, reader: int) -> EdgeExplanation:
+        for micro in self._list_micro_operations(reader):
             write = int(self.history.saw[micro])
-            if write >= 0 and self.history.registers.of[write] == a:
+            if write >= 0 and self.history.registers.of[write] == writer:
                 key, value = self._decode_key(micro), self._decode_value(micro)
                 return EdgeExplanation(
-                    f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value
+                    f"{names[reader]} read {key} = {value}, which {names[writer]} wrote", key, value, value
                 )
         raise AssertionError("a wr edge follows from a read")
 
     def _explain_inferred_edge(
-        self, names: TransactionNames, level: int, step: CycleStep, to: int, depth: int
+        self, names: TransactionNames, level: int, step: CycleStep, target: int, depth: int
     ) -> EdgeExplanation:
-        """Explain the inferred ww or rw edge from the transaction of `step` to the transaction `to`.
+        """Explain the inferred ww or rw edge from the transaction of `step` to the transaction `target`.
 
         An rw edge leads from a reader to a writer that it missed. A ww edge leads from the writer of an older
         value to the writer of a newer one. The explanation cites other edges of the graph for `level`, nested
         at most `depth` deep.
         """
-        read, number = self._find_read_behind_inferred_edge(level, step, to)
+        read, number = self._find_read_behind_inferred_edge(level, step, target)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])
         key, saw = self._decode_key(read), self._decode_value(read)
         if reader == step.transaction:
-            value = self._find_last_written_value(to, int(registers.key[read]))
+            value = self._find_last_written_value(target, int(registers.key[read]))
             both = (
                 f" (and both write the same key, so {names[reader]} was first there)"
                 if step.kind == WW
@@ -476,23 +480,23 @@ class RwRegisterExplainer:
             )
             if write < 0:
                 text = f"{names[reader]} read {key} = {format_transaction_value(saw)}"
-                why = f"{text}, so before {names[to]} wrote {key} = {value}{both}"
+                why = f"{text}, so before {names[target]} wrote {key} = {value}{both}"
                 return EdgeExplanation(why, key, saw, value)
             writer = int(registers.of[write])
-            way = self._explain_path(names, level, number, writer, to, depth)
+            way = self._explain_path(names, level, number, writer, target, depth)
             read_it = f"{names[reader]} read {key} = {saw} of {names[writer]}"
-            why = f"{read_it}, not {names[to]}'s {value}, which is later{both}: {way}"
+            why = f"{read_it}, not {names[target]}'s {value}, which is later{both}: {way}"
             return EdgeExplanation(why, key, saw, value)
         value = self._find_last_written_value(step.transaction, int(registers.key[read]))
         way = self._explain_path(names, level, number, step.transaction, reader, depth)
-        read_it = f"{names[reader]} read {key} = {saw} of {names[to]}"
+        read_it = f"{names[reader]} read {key} = {saw} of {names[target]}"
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
         return EdgeExplanation(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
-    def _find_read_behind_inferred_edge(self, level: int, step: CycleStep, to: int) -> tuple[int, int]:
+    def _find_read_behind_inferred_edge(self, level: int, step: CycleStep, target: int) -> tuple[int, int]:
         """Return the read from which an edge was inferred, and the number of the round that inferred it.
 
-        The edge leads from the transaction of `step` to the transaction `to`, in the graph for `level`.
+        The edge leads from the transaction of `step` to the transaction `target`, in the graph for `level`.
         """
         inference = self.history.inferences[level]
         graph = inference.graph
@@ -500,7 +504,7 @@ class RwRegisterExplainer:
         first = inference.rounds[0].first
         same = (
             (graph.source[first:] == step.transaction)
-            & (graph.target[first:] == to)
+            & (graph.target[first:] == target)
             & (graph.edge[first:] == edge)
         )
         at = first + int(same.argmax())
@@ -508,32 +512,38 @@ class RwRegisterExplainer:
         return int(inference.rounds[number].read[at - inference.rounds[number].first]), number
 
     def _explain_path(
-        self, names: TransactionNames, level: int, number: int, start: int, goal: int, depth: int
+        self,
+        names: TransactionNames,
+        level: int,
+        inference_round: int,
+        source: int,
+        destination: int,
+        depth: int,
     ) -> str:
-        """Explain why transaction `start` precedes transaction `goal`, by describing a path between them.
+        """Explain why transaction `source` precedes `destination`, by describing a path between them.
 
-        The path uses only edges that were known before the inference round `number`, so that the explanation
-        is not circular. If the path is long, or the remaining nesting `depth` is 0, only its length and its
-        edge types are given.
+        The path uses only edges that were known before `inference_round`, so that the explanation is not
+        circular. If the path is long, or the remaining nesting `depth` is 0, only its length and its edge
+        types are given.
         """
         inference = self.history.inferences[level]
-        graph, made = inference.graph, inference.rounds[number]
-        if (level, number) not in self._ways:
+        graph, made = inference.graph, inference.rounds[inference_round]
+        if (level, inference_round) not in self._ways:
             known = slice(0, made.first)
-            self._ways[level, number] = _graph.build_sparse_graph(
+            self._ways[level, inference_round] = _graph.build_sparse_graph(
                 *_graph.group_edges_by_source(
                     graph.nodes, graph.source[known], graph.target[known], graph.edge[known]
                 )
             )
-        rows = self._ways[level, number]
+        rows = self._ways[level, inference_round]
         anywhere = np.zeros(graph.nodes, np.int32)
-        _graph.find_shortest_path(rows, anywhere, start, goal, made.allowed, graph.nodes)
+        _graph.find_shortest_path(rows, anywhere, source, destination, made.allowed, graph.nodes)
         steps = [
-            CycleStep(int(rows.origin[at]), *divmod(int(rows.how[at]), _graph.KINDS)[::-1])
-            for at in _graph.trace_path_edges(rows, start, goal).tolist()
-            if rows.how[at] % _graph.KINDS != LINK
+            CycleStep(int(rows.origin[at]), *divmod(int(rows.edge_types[at]), _graph.KINDS)[::-1])
+            for at in _graph.trace_path_edges(rows, source, destination).tolist()
+            if rows.edge_types[at] % _graph.KINDS != LINK
         ]
-        around = [*(step.transaction for step in steps), goal]
+        around = [*(step.transaction for step in steps), destination]
         if not depth or len(steps) > PATH_SHOWN_MAX:
             kinds = ", ".join(sorted({KIND_NAMES[step.kind] for step in steps}))
             return f"that follows in {len(steps)} steps ({kinds})"
@@ -555,11 +565,11 @@ class RwRegisterExplainer:
                 return self._decode_value(micro)
         raise AssertionError("the transaction writes the key")
 
-    def _decode_key(self, micro: int) -> Any:
-        return self.transactions.keys[self.transactions.key[micro]]
+    def _decode_key(self, micro_op: int) -> Any:
+        return self.transactions.keys[self.transactions.key[micro_op]]
 
-    def _decode_value(self, micro: int) -> Any:
-        return self.transactions.decode_value_as_recorded(micro)
+    def _decode_value(self, micro_op: int) -> Any:
+        return self.transactions.decode_value_as_recorded(micro_op)
 
 
 # Earlier names.

@@ -228,17 +228,17 @@ def strip_keyword_colons(names: list[Any]) -> list[Any]:
     return plain if len(set(plain)) == len(names) else names
 
 
-def _matches_invocation(began: list[Any], completed: list[Any]) -> bool:
-    """Return whether a transaction's completion lists the same reads and writes as its invocation, `began`.
+def _matches_invocation(invoked_micro_ops: list[Any], completed_micro_ops: list[Any]) -> bool:
+    """Return whether a transaction's completion lists the same reads and writes as its invocation.
 
     The values may differ for a read, and for a write that was invoked with nil.
     """
-    return len(began) == len(completed) and all(
+    return len(invoked_micro_ops) == len(completed_micro_ops) and all(
         isinstance(one, list | tuple)
         and len(one) == len(other)
         and one[:2] == other[:2]
         and (one[0] == "r" or one[2] in (None, other[2]))
-        for one, other in zip(began, completed, strict=True)
+        for one, other in zip(invoked_micro_ops, completed_micro_ops, strict=True)
     )
 
 
@@ -343,17 +343,19 @@ def _find_first_true(mask: NDArray[np.bool_]) -> Iterator[int]:
         yield int(mask.argmax())
 
 
-def _find_event_of_micro_operation(transactions: Transactions, at: int) -> int:
-    return transactions.get_last_event_index(transactions.find_owning_transaction(at))
+def _find_event_of_micro_operation(transactions: Transactions, micro_op: int) -> int:
+    return transactions.get_last_event_index(transactions.find_owning_transaction(micro_op))
 
 
-def _format_source_location(transactions: Transactions, at: int) -> str:
-    return f"{transactions.source}:{transactions.line(_find_event_of_micro_operation(transactions, at))}"
+def _format_source_location(transactions: Transactions, micro_op: int) -> str:
+    return (
+        f"{transactions.source}:{transactions.line(_find_event_of_micro_operation(transactions, micro_op))}"
+    )
 
 
-def _decode_micro_operation(transactions: Transactions, at: int) -> list[Any]:
-    transaction = transactions.find_owning_transaction(at)
-    return transactions.decode_micro_operations(transaction)[at - int(transactions.begin[transaction])]
+def _decode_micro_operation(transactions: Transactions, micro_op: int) -> list[Any]:
+    transaction = transactions.find_owning_transaction(micro_op)
+    return transactions.decode_micro_operations(transaction)[micro_op - int(transactions.begin[transaction])]
 
 
 spoken = strip_keyword_colons

@@ -75,14 +75,18 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
     """
     accept_old_names(history, HistoryWithDependencies)
     rule = VISIBILITY_RULES[model]
-    look = _VisibilityGraphs(history, rule.sessions)
-    older = rule.older(look)
-    count = int(older.used[0])
-    older = CommitOrderEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
-    found = _find_stale_reads_of_initial_state(look, older) or _find_commit_order_cycles(look, older)
+    graphs = _VisibilityGraphs(history, rule.sessions)
+    commit_edges = rule.older(graphs)
+    count = int(commit_edges.used[0])
+    commit_edges = CommitOrderEdges(
+        commit_edges.source[:count], commit_edges.target[:count], commit_edges.read[:count], commit_edges.used
+    )
+    found = _find_stale_reads_of_initial_state(graphs, commit_edges) or _find_commit_order_cycles(
+        graphs, commit_edges
+    )
     if not found:
         return {}
-    explainer = _VisibilityExplainer(history.make_edge_explainer(), look, older)
+    explainer = _VisibilityExplainer(history.make_edge_explainer(), graphs, commit_edges)
     level = int(rule.sessions)
     return {rule.anomaly: [build_cycle_case(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
 
@@ -126,21 +130,22 @@ class _VisibilityGraphs:
         return TransactionChains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
 
-def _infer_monotonic_view_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
+def _infer_monotonic_view_edges(graphs: _VisibilityGraphs) -> CommitOrderEdges:
     return _visibility.infer_atomic_visibility_edges(
-        look.seen.reads, look.group_writers_by_key(look.partition_into_single_chain()), False
+        graphs.seen.reads, graphs.group_writers_by_key(graphs.partition_into_single_chain()), False
     )
 
 
-def _infer_read_atomic_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
-    older = _visibility.infer_atomic_visibility_edges(
-        look.seen.reads, look.group_writers_by_key(look.partition_into_single_chain()), True
+def _infer_read_atomic_edges(graphs: _VisibilityGraphs) -> CommitOrderEdges:
+    commit_edges = _visibility.infer_atomic_visibility_edges(
+        graphs.seen.reads, graphs.group_writers_by_key(graphs.partition_into_single_chain()), True
     )
-    if not look.sessions:
-        return older
-    chains = look.partition_by_client()
+    if not graphs.sessions:
+        return commit_edges
+    chains = graphs.partition_by_client()
     return _concatenate_edges(
-        older, _visibility.infer_session_edges(look.seen.reads, look.group_writers_by_key(chains), chains)
+        commit_edges,
+        _visibility.infer_session_edges(graphs.seen.reads, graphs.group_writers_by_key(chains), chains),
     )
 
 
@@ -154,53 +159,59 @@ def _concatenate_edges(one: CommitOrderEdges, other: CommitOrderEdges) -> Commit
     )
 
 
-def _infer_pram_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
+def _infer_pram_edges(graphs: _VisibilityGraphs) -> CommitOrderEdges:
     return _infer_edges_from_clocks(
-        look,
-        look.partition_by_client(),
-        lambda chains, block, clock: _visibility.fill_session_clocks(look.seen.reads, chains, block, clock),
+        graphs,
+        graphs.partition_by_client(),
+        lambda chains, first_chain, clocks: _visibility.compute_session_vector_clocks(
+            graphs.seen.reads, chains, first_chain, clocks
+        ),
     )
 
 
-def _infer_causal_edges(look: _VisibilityGraphs) -> CommitOrderEdges:
-    graph = look.reading
+def _infer_causal_edges(graphs: _VisibilityGraphs) -> CommitOrderEdges:
+    graph = graphs.reading
     every = np.ones(KINDS, np.bool_)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, count = _graph.strongly_connected_components(*rows, every)
-    if look.sessions:
-        chains = look.partition_by_client()
+    if graphs.sessions:
+        chains = graphs.partition_by_client()
     else:
-        lonely = np.bincount(component, minlength=count)[component] == 1
+        is_on_no_cycle = np.bincount(component, minlength=count)[component] == 1
         chains = _inference.partition_into_paths(
-            *rows, every, component, lonely & look.happened, len(look.transactions)
+            *rows, every, component, is_on_no_cycle & graphs.happened, len(graphs.transactions)
         )
-    walk = _inference.TopologicallySortedGraph(*rows, every, component, np.argsort(component, kind="stable"))
+    sorted_graph = _inference.TopologicallySortedGraph(
+        *rows, every, component, np.argsort(component, kind="stable")
+    )
     return _infer_edges_from_clocks(
-        look,
+        graphs,
         chains,
-        lambda chains, block, clock: _inference.fill_predecessor_clocks(walk, chains, block, clock),
+        lambda chains, first_chain, clocks: _inference.compute_predecessor_vector_clocks(
+            sorted_graph, chains, first_chain, clocks
+        ),
     )
 
 
 def _infer_edges_from_clocks(
-    look: _VisibilityGraphs,
+    graphs: _VisibilityGraphs,
     chains: TransactionChains,
-    set_clocks: Callable[[TransactionChains, int, NDArray[np.int32]], None],
+    compute_clocks: Callable[[TransactionChains, int, NDArray[np.int32]], None],
 ) -> CommitOrderEdges:
-    count = len(look.transactions)
+    count = len(graphs.transactions)
     if count * chains.number > WORK_MAX:
         raise WorkLimitExceeded(
             f"{count} transactions, up to {chains.number} at once, are too many to compare"
         )
-    older = _visibility.allocate_commit_order_edges(1024)
-    writers = look.group_writers_by_key(chains)
-    clock = np.empty((count, min(_inference.CLOCK, chains.number)), np.int32)
-    for block in range(0, chains.number, _inference.CLOCK):
-        set_clocks(chains, block, clock)
-        older = _visibility.add_edges_from_vector_clocks(
-            older, look.seen.reads, writers, chains, block, clock
+    commit_edges = _visibility.allocate_commit_order_edges(1024)
+    writers = graphs.group_writers_by_key(chains)
+    clocks = np.empty((count, min(_inference.CLOCK, chains.number)), np.int32)
+    for first_chain in range(0, chains.number, _inference.CLOCK):
+        compute_clocks(chains, first_chain, clocks)
+        commit_edges = _visibility.add_edges_from_vector_clocks(
+            commit_edges, graphs.seen.reads, writers, chains, first_chain, clocks
         )
-    return older
+    return commit_edges
 
 
 VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
@@ -223,28 +234,30 @@ VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
 
 
 def _find_stale_reads_of_initial_state(
-    look: _VisibilityGraphs, older: CommitOrderEdges
+    graphs: _VisibilityGraphs, commit_edges: CommitOrderEdges
 ) -> list[tuple[CycleStep, ...]]:
     """Find transactions that read a key's initial state although a write of that key was visible to them.
 
-    `older` has the inferred commit-order edges, in which such a read appears as an edge to the initial state.
-    Return at most SHOWN_MAX violations, each as a cycle from the writer to the reader and back.
+    `commit_edges` has the inferred commit-order edges, in which such a read appears as an edge to the initial
+    state. Return at most SHOWN_MAX violations, each as a cycle from the writer to the reader and back.
     """
     found = []
-    for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
-        seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])
+    for at in np.flatnonzero(commit_edges.target == NOTHING)[:SHOWN_MAX].tolist():
+        seen, reader = int(commit_edges.source[at]), int(graphs.seen.reads.reader[commit_edges.read[at]])
         found.append(
-            cycles.normalize_cycle([*_find_visibility_path(look, seen, reader), CycleStep(reader, RW, SEEN)])
+            cycles.normalize_cycle(
+                [*_find_visibility_path(graphs, seen, reader), CycleStep(reader, RW, SEEN)]
+            )
         )
     return found
 
 
 def _find_commit_order_cycles(
-    look: _VisibilityGraphs, older: CommitOrderEdges
+    graphs: _VisibilityGraphs, commit_edges: CommitOrderEdges
 ) -> list[tuple[CycleStep, ...]]:
-    count = len(look.transactions)
-    edge = np.full(len(older.source), WW + KINDS * SEEN, np.int8)
-    graph = look.order.with_edges(Graph(count, count, older.source, older.target, edge))
+    count = len(graphs.transactions)
+    edge = np.full(len(commit_edges.source), WW + KINDS * SEEN, np.int8)
+    graph = graphs.order.with_edges(Graph(count, count, commit_edges.source, commit_edges.target, edge))
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     every = np.ones(KINDS * (SEEN + 1), np.bool_)
     component, number = _graph.strongly_connected_components(*rows, every)
@@ -254,8 +267,8 @@ def _find_commit_order_cycles(
     sizes = np.bincount(component, minlength=number)
     found = []
     for part in np.flatnonzero(sizes > 1)[np.argsort(sizes[sizes > 1], kind="stable")][:SHOWN_MAX].tolist():
-        inside = (component[searchable.origin] == part) & (component[searchable.to] == part)
-        follows = searchable.how // KINDS == SEEN
+        inside = (component[searchable.origin] == part) & (component[searchable.targets] == part)
+        follows = searchable.edge_types // KINDS == SEEN
         candidates = np.flatnonzero(inside & follows)
         if not len(candidates):  # the cycle has only directly proven edges
             candidates = np.flatnonzero(inside)
@@ -263,7 +276,7 @@ def _find_commit_order_cycles(
             searchable, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000
         )
         steps = [
-            CycleStep(int(searchable.origin[at]), *divmod(int(searchable.how[at]), KINDS)[::-1])
+            CycleStep(int(searchable.origin[at]), *divmod(int(searchable.edge_types[at]), KINDS)[::-1])
             for at in edges.tolist()
         ]
         found.append(cycles.normalize_cycle(steps))
@@ -275,8 +288,8 @@ class _VisibilityExplainer:
     """Explains a cycle with edges that follow from visibility. Implements `cases.EdgeExplainer`."""
 
     explainer: EdgeExplainer
-    look: _VisibilityGraphs
-    older: CommitOrderEdges
+    graphs: _VisibilityGraphs
+    commit_edges: CommitOrderEdges
 
     @property
     def transactions(self) -> Transactions:
@@ -285,13 +298,13 @@ class _VisibilityExplainer:
     def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
         if step.premise != SEEN:
             return self.explainer.reason(names, level, step, to)
-        reads, older, columns = self.look.seen.reads, self.older, self.transactions
+        reads, commit_edges, columns = self.graphs.seen.reads, self.commit_edges, self.transactions
         if step.kind == RW:
-            follows = (older.target == NOTHING) & (older.source == to)
-            follows &= reads.reader[older.read] == step.transaction
+            follows = (commit_edges.target == NOTHING) & (commit_edges.source == to)
+            follows &= reads.reader[commit_edges.read] == step.transaction
         else:
-            follows = (older.source == step.transaction) & (older.target == to)
-        row = int(older.read[follows.argmax()])
+            follows = (commit_edges.source == step.transaction) & (commit_edges.target == to)
+        row = int(commit_edges.read[follows.argmax()])
         reader, at = int(reads.reader[row]), int(reads.micro[row])
         key = columns.keys[reads.key[row]]
         saw = columns.decode_micro_operations(reader)[at - int(columns.begin[reader])][2]
@@ -300,7 +313,7 @@ class _VisibilityExplainer:
             missed = self._find_last_written_value(to, key)
             return EdgeExplanation(f"{read}, without {names[to]}'s {missed}", key, saw, missed)
         first = self._find_last_written_value(step.transaction, key)
-        way = _find_visibility_path(self.look, step.transaction, reader)
+        way = _find_visibility_path(self.graphs, step.transaction, reader)
         known = ", and ".join(
             self.explainer.reason(names, level, one, goal).why
             for one, goal in zip(way, (*(one.transaction for one in way[1:]), reader), strict=True)
@@ -317,31 +330,38 @@ class _VisibilityExplainer:
         return [value for f, of, value in done if f != "r" and of == key][-1]
 
 
-def _find_visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[CycleStep]:
-    """Return a short path of wr and process edges that shows why transaction `goal` must see `start`."""
-    process, reads = look.transactions.process, look.seen.reads
-    if look.sessions and process[start] == process[goal]:
-        return [CycleStep(start, PROCESS, 0)]
-    text = (reads.writer == start) & (reads.reader == goal)
-    if look.sessions and not text.any():
+def _find_visibility_path(
+    graphs: _VisibilityGraphs, visible_transaction: int, observer: int
+) -> list[CycleStep]:
+    """Return a short path of wr and process edges that shows why transaction `observer` must see
+    `visible_transaction`."""
+    process, reads = graphs.transactions.process, graphs.seen.reads
+    if graphs.sessions and process[visible_transaction] == process[observer]:
+        return [CycleStep(visible_transaction, PROCESS, 0)]
+    is_link = (reads.writer == visible_transaction) & (reads.reader == observer)
+    if graphs.sessions and not is_link.any():
         # Look for a read by goal's client, up to goal, of a transaction of start's client, from start on.
-        text = (process[reads.reader] == process[goal]) & (reads.reader <= goal)
-        text &= (reads.writer >= start) & (process[reads.writer] == process[start])
-    if text.any():
-        row = int(text.argmax())
+        is_link = (process[reads.reader] == process[observer]) & (reads.reader <= observer)
+        is_link &= (reads.writer >= visible_transaction) & (
+            process[reads.writer] == process[visible_transaction]
+        )
+    if is_link.any():
+        row = int(is_link.argmax())
         writer, reader = int(reads.writer[row]), int(reads.reader[row])
-        steps = [CycleStep(start, PROCESS, 0)] if writer != start else []
+        steps = [CycleStep(visible_transaction, PROCESS, 0)] if writer != visible_transaction else []
         steps.append(CycleStep(writer, WR, 0))
-        return [*steps, CycleStep(reader, PROCESS, 0)] if reader != goal else steps
-    graph = look.reading
+        return [*steps, CycleStep(reader, PROCESS, 0)] if reader != observer else steps
+    graph = graphs.reading
     rows = _graph.build_sparse_graph(
         *_graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     )
     anywhere = np.zeros(graph.nodes, np.int32)
-    _graph.find_shortest_path(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
+    _graph.find_shortest_path(
+        rows, anywhere, visible_transaction, observer, np.ones(KINDS, np.bool_), graph.nodes
+    )
     return [
-        CycleStep(int(rows.origin[at]), int(rows.how[at]), 0)
-        for at in _graph.trace_path_edges(rows, start, goal).tolist()
+        CycleStep(int(rows.origin[at]), int(rows.edge_types[at]), 0)
+        for at in _graph.trace_path_edges(rows, visible_transaction, observer).tolist()
     ]
 
 

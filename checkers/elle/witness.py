@@ -104,22 +104,26 @@ def search_acyclic_order(
     return AcyclicOrderSearchResult(False, turn)
 
 
-def _build_dependency_graph(history: HistoryWithDependencies, turn: NDArray[np.int64], level: int) -> Graph:
+def _build_dependency_graph(
+    history: HistoryWithDependencies, guessed_position: NDArray[np.int64], level: int
+) -> Graph:
     """Return the dependency graph that results if the writes happened in a guessed serial order.
 
-    `turn[t]` is the position of transaction t in that order. `level` 1 adds process order to the graph, and 2
-    adds real-time order.
+    `guessed_position[t]` is the position of transaction t in that order. `level` 1 adds process order to the
+    graph, and 2 adds real-time order.
     """
     transactions, seen = history.transactions, history.find_read_sources()
     count, reads = len(transactions), seen.reads
     of, key = seen.list_writers_and_keys(transactions)
     of = of.astype(np.int64)
-    order = np.lexsort((turn[of], key))
+    order = np.lexsort((guessed_position[of], key))
     of, key = of[order], key[order]
-    place = key * (len(turn) + 1) + turn[of] + 1
+    place = key * (len(guessed_position) + 1) + guessed_position[of] + 1
     after = np.flatnonzero(key[1:] == key[:-1])
     # A reader precedes the next writer of its key. A reader of the initial state precedes the first writer.
-    saw = reads.key * (len(turn) + 1) + np.where(reads.writer >= 0, turn[reads.writer] + 1, 0)
+    saw = reads.key * (len(guessed_position) + 1) + np.where(
+        reads.writer >= 0, guessed_position[reads.writer] + 1, 0
+    )
     following = np.searchsorted(place, saw, side="right")
     there = np.flatnonzero(following < len(of))
     there = there[key[following[there]] == reads.key[there]]
@@ -132,17 +136,17 @@ def _build_dependency_graph(history: HistoryWithDependencies, turn: NDArray[np.i
 
 
 def _find_cycles_of_guessed_order(
-    history: HistoryWithDependencies, turn: NDArray[np.int64], family: str, level: int
+    history: HistoryWithDependencies, guessed_position: NDArray[np.int64], cycle_type: str, level: int
 ) -> _CyclesOfGuessedOrder | None:
     """Return the dependency cycles that a guessed serial order causes, or None if there are none.
 
-    `turn[t]` is the position of transaction t in that order. If `family` is "G-nonadjacent", cycles with two
-    rw edges in a row do not count. `level` 1 adds process order to the dependencies, and 2 adds real-time
-    order.
+    `guessed_position[t]` is the position of transaction t in that order. If `cycle_type` is "G-nonadjacent",
+    cycles with two rw edges in a row do not count. `level` 1 adds process order to the dependencies, and 2
+    adds real-time order.
     """
-    graph = _build_dependency_graph(history, turn, level)
+    graph = _build_dependency_graph(history, guessed_position, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1
-    if family == "G-nonadjacent":
+    if cycle_type == "G-nonadjacent":
         nodes, edges, copies = 2 * nodes, _graph.build_snapshot_isolation_graph(*edges), 2
     component, number = _graph.strongly_connected_components(
         *_graph.group_edges_by_source(nodes, *edges), _EVERY
@@ -164,13 +168,13 @@ class _CyclesOfGuessedOrder:
     """The strongly connected component of each node, or -1 if it is on no cycle."""
 
     def iter_transactions_near_cycles(
-        self, turn: NDArray[np.int64], near: int
+        self, guessed_position: NDArray[np.int64], radius: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
         """Yield, for each cycle, the nearby transactions that may be reordered to remove the cycle.
 
-        `turn[t]` is the position of transaction t in the guessed order. Each item is a pair of masks,
-        (context, movable). `movable` has the transactions within `near` positions of the cycle. `context` has
-        those transactions, plus the ones that they read from.
+        `guessed_position[t]` is the position of transaction t in the guessed order. Each item is a pair of
+        masks, (context, movable). `movable` has the transactions within `radius` positions of the cycle.
+        `context` has those transactions, plus the ones that they read from.
         """
         count, reads = len(self.happened), self.reads
         done = np.zeros(count, np.bool_)
@@ -178,8 +182,8 @@ class _CyclesOfGuessedOrder:
             members = np.flatnonzero(self.circle == number)
             if done[members[members < count]].all():
                 continue
-            low, high = turn[members].min() - near, turn[members].max() + near
-            its_turn = (turn[:count] >= low) & (turn[:count] <= high) & self.happened
+            low, high = guessed_position[members].min() - radius, guessed_position[members].max() + radius
+            its_turn = (guessed_position[:count] >= low) & (guessed_position[:count] <= high) & self.happened
             around = its_turn.copy()
             around[reads.writer[its_turn[reads.reader] & (reads.writer >= 0)]] = True
             done |= its_turn

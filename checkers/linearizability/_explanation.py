@@ -45,18 +45,18 @@ class ZoneExplainer:
         history: History,
         columns: RegisterOperations,
         key: int,
-        ends: NDArray[np.int64],
-        texts: Sequence[str] | None = None,
-        writes_last: bool = False,
+        effective_finish: NDArray[np.int64],
+        value_strings: Sequence[str] | None = None,
+        writes_are_durable: bool = False,
     ) -> None:
         self.history = history
-        self.writes_last = writes_last
+        self.writes_are_durable = writes_are_durable
         """Whether writes are known to be durable, so that none is reported as lost."""
-        self.texts = texts
+        self.value_strings = value_strings
         """The text of each value id, or None to take the values from the operations."""
         self.columns = columns
         self.key = key
-        self.ends = ends
+        self.effective_finish = effective_finish
         self.mine = np.flatnonzero(columns.key == key)
         writers = self.mine[columns.written[self.mine] >= 0]
         self.writers = np.full(columns.values, -1, np.int64)
@@ -65,22 +65,22 @@ class ZoneExplainer:
         """The rows of the failed writes that the summary names."""
         self.writers[columns.written[writers]] = writers
 
-    def build_evidence(self, found: int, shown: list[int]) -> Evidence:
+    def build_evidence(self, result_code: int, proof_operations: list[int]) -> Evidence:
         from splitbrain.checkers.linearizability import _zones
 
-        at = [operation for operation in shown if operation >= 0 or found == _zones.CONFLICT]
-        if found == _zones.PHANTOM:
+        at = [operation for operation in proof_operations if operation >= 0 or result_code == _zones.CONFLICT]
+        if result_code == _zones.PHANTOM:
             kind, summary, operations = self._explain_unwritten_value(*at)
-        elif found == _zones.TWO_SUCCESSORS:
+        elif result_code == _zones.TWO_SUCCESSORS:
             kind, summary, operations = self._explain_lost_update(*at)
-        elif found == _zones.CYCLE:
+        elif result_code == _zones.CYCLE:
             kind, summary, operations = self._explain_cas_cycle(*at)
-        elif found == _zones.ORDER:
+        elif result_code == _zones.ORDER:
             kind, summary, operations = self._explain_order_violation(*at)
         else:
             kind, summary, operations = self._explain_zone_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
-        accused = self._find_proof_that_operation_took_effect(operations[0])
+        offending_operation = self._find_proof_that_operation_took_effect(operations[0])
         operations = [one for one in operations if one >= 0]
         operations += [self._find_proof_that_operation_took_effect(one) for one in operations]
         operations += self._find_cas_operations_between_values(operations)
@@ -88,7 +88,7 @@ class ZoneExplainer:
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
-        guilty = int(self.columns.row[accused])
+        offending_row = int(self.columns.row[offending_operation])
         ordering = self._find_reads_that_order_appends(operations)
         if ordering:
             summary += " The evidence also has the reads that limit the order of the appends."
@@ -99,33 +99,35 @@ class ZoneExplainer:
             **build_register_diagram(
                 self.history,
                 rows,
-                guilty,
-                trusted=self._find_cas_rows_without_shown_writer(operations),
+                offending_row,
+                assumed_legal_cas_rows=self._find_cas_rows_without_shown_writer(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
-        if found == _zones.CONFLICT:
+        if result_code == _zones.CONFLICT:
             details["blocks"] = [self._describe_zone(*at[:2]), self._describe_zone(*at[2:])]
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind}{where}: {summary}",
             operations=describe.list_event_indices(self.history, named),
-            accused=int(self.history.operations.invoke[guilty]),
+            accused=int(self.history.operations.invoke[offending_row]),
             key=name,
             details=details,
         )
 
-    def _find_cas_operations_between_values(self, shown: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets that connect the values which the operations in `shown` read or wrote.
+    def _find_cas_operations_between_values(self, evidence_operations: Sequence[int]) -> list[int]:
+        """Return the compare-and-sets that connect the values which `evidence_operations` read or wrote.
 
         For example, if one operation wrote 1 and another read 3, the result may be cas(1, 2) and cas(2, 3).
         Compare-and-sets that lead from the register's initial value count too. The result is empty if there
         are more than `LINKS_MAX`.
         """
         columns = self.columns
-        values = {int(value) for one in shown for value in (columns.observed[one], columns.written[one])} - {
-            -1
-        }
+        values = {
+            int(value)
+            for one in evidence_operations
+            for value in (columns.observed[one], columns.written[one])
+        } - {-1}
         found: list[int] = []
         for value in values:
             chain: list[int] = []
@@ -137,19 +139,19 @@ class ZoneExplainer:
                     break
         return found if len(found) <= LINKS_MAX else []
 
-    def _find_reads_that_order_appends(self, shown: Sequence[int]) -> list[int]:
-        """Return the extra reads that are needed to show where each append in `shown` took effect.
+    def _find_reads_that_order_appends(self, evidence_operations: Sequence[int]) -> list[int]:
+        """Return the extra reads that are needed to show where each append in the evidence took effect.
 
         An append records only its suffix, so the evidence needs a read that includes the suffix. If another
         append added the same text, the last read from before the append is included too, to tell the two
         apart. The result is [] for a register that does not hold appended strings.
         """
-        if self.texts is None:
+        if self.value_strings is None:
             return []
         columns = self.columns
         reads = self.mine[columns.kind[self.mine] == READ]
         found: list[int] = []
-        for append in sorted({one for one in shown if columns.kind[one] == CAS}, reverse=True):
+        for append in sorted({one for one in evidence_operations if columns.kind[one] == CAS}, reverse=True):
             later = reads[
                 np.isin(
                     columns.observed[reads], self._list_values_along_cas_chain(int(columns.written[append]))
@@ -159,89 +161,92 @@ class ZoneExplainer:
             if self._has_other_write_of_same_string(append):
                 earlier = reads[np.isin(columns.observed[reads], self._list_values_before_cas(append))]
                 found += first_later + earlier[np.argsort(columns.start[earlier])[-1:]].tolist()
-            elif not np.isin(later, [*shown, *found]).any():
+            elif not np.isin(later, [*evidence_operations, *found]).any():
                 found += first_later
-        return [one for one in found if one not in shown]
+        return [one for one in found if one not in evidence_operations]
 
-    def _has_other_write_of_same_string(self, at: int) -> bool:
-        """Return whether another operation on the key wrote the same string as the operation `at`."""
+    def _has_other_write_of_same_string(self, operation: int) -> bool:
+        """Return whether another operation on the key wrote the same string as `operation`."""
         ops, start = self.history.ops, self.columns.start
-        writers = self.mine[(self.columns.written[self.mine] >= 0) & (self.mine != at)]
-        return any(ops[int(start[one])].value == ops[int(start[at])].value for one in writers)
+        writers = self.mine[(self.columns.written[self.mine] >= 0) & (self.mine != operation)]
+        return any(ops[int(start[one])].value == ops[int(start[operation])].value for one in writers)
 
-    def _list_values_before_cas(self, at: int) -> list[int]:
-        """Return the values that the register held before the compare-and-set `at`, newest first.
+    def _list_values_before_cas(self, operation: int) -> list[int]:
+        """Return the values that the register held before the compare-and-set `operation`, newest first.
 
-        The list starts with the value that `at` expected. While the last value was itself written by a
+        The list starts with the value that `operation` expected. While the last value was itself written by a
         compare-and-set, the list continues with the value that that operation expected.
         """
-        values = [int(self.columns.observed[at])]
+        values = [int(self.columns.observed[operation])]
         while (writer := self.writers[values[-1]]) >= 0 and self.columns.kind[writer] == CAS:
             values.append(int(self.columns.observed[writer]))
         return values
 
-    def _find_cas_rows_without_shown_writer(self, shown: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets in `shown` for which `shown` lacks the write of the expected value.
+    def _find_cas_rows_without_shown_writer(self, evidence_operations: Sequence[int]) -> list[int]:
+        """Return the compare-and-sets in the evidence whose expected value has no write in the evidence.
 
-        `shown` has the operations that a diagram will draw. The diagram must assume that these
+        `evidence_operations` has the operations that a diagram will draw. The diagram must assume that these
         compare-and-sets are legal. One that expects a value which was written twice is included too, because
         it is unknown which write it saw. The result has rows of `History.operations`.
         """
         trusted = [
             one
-            for one in shown
+            for one in evidence_operations
             if self.columns.kind[one] == WRITE
-            or not set(self._find_writer_of_observed_value(one)) <= set(shown)
+            or not set(self._find_writer_of_observed_value(one)) <= set(evidence_operations)
         ]
         rows = [int(self.columns.row[one]) for one in trusted]
         fs = self.history.operations.f
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
-    def _describe_zone(self, first: int, last: int) -> dict[str, Any]:
-        """Describe a zone as JSON: the time between the completion of `first` and the invocation of `last`.
+    def _describe_zone(self, first_finisher: int, last_starter: int) -> dict[str, Any]:
+        """Describe a zone as JSON: the time from the end of `first_finisher` to the start of `last_starter`.
 
         A zone (Gibbons & Korach) belongs to a group of operations: one write, and the reads and
-        compare-and-sets that depend on it. `first` is the operation of the group that completed first, or -1
-        for the initial value. `last` is the one that was invoked last.
+        compare-and-sets that depend on it. `first_finisher` is the operation of the group that completed
+        first, or -1 for the initial value. `last_starter` is the one that was invoked last.
 
-        The field "forward" is true if `first` completed before `last` was invoked. The register then
-        certainly held one of the group's values throughout the interval.
+        The field "forward" is true if `first_finisher` completed before `last_starter` was invoked. The
+        register then certainly held one of the group's values throughout the interval.
         """
         time = self.history.time
-        over = int(time[self.ends[first]]) if first >= 0 else 0
-        begun = int(time[self.columns.start[last]])
+        over = int(time[self.effective_finish[first_finisher]]) if first_finisher >= 0 else 0
+        begun = int(time[self.columns.start[last_starter]])
         value = (
-            self._format_observed_value(last)
-            if self.columns.observed[last] >= 0
-            else self._format_written_value(last)
+            self._format_observed_value(last_starter)
+            if self.columns.observed[last_starter] >= 0
+            else self._format_written_value(last_starter)
         )
         return {
             "value": value,
             "from": min(over, begun),
             "to": max(over, begun),
-            "forward": first < 0 or bool(self.ends[first] < self.columns.start[last]),
+            "forward": first_finisher < 0
+            or bool(self.effective_finish[first_finisher] < self.columns.start[last_starter]),
         }
 
-    def _describe_operation(self, at: int) -> str:
-        text = describe.describe_operation(self.history, int(self.columns.row[at]))
-        witness = self._find_proof_that_operation_took_effect(at)
+    def _describe_operation(self, operation: int) -> str:
+        text = describe.describe_operation(self.history, int(self.columns.row[operation]))
+        witness = self._find_proof_that_operation_took_effect(operation)
         return (
             text
-            if witness == at
+            if witness == operation
             else f"{text}, which took effect because {self._describe_operation(witness)}"
         )
 
-    def _format_observed_value(self, at: int) -> str:
+    def _format_observed_value(self, operation: int) -> str:
         """Format the value that the operation read or expected."""
-        if self.texts is not None:
-            return describe.format_value_shortened(self.texts[self.columns.observed[at]])
-        return describe.format_value_shortened(_get_observed_value(self.history, int(self.columns.row[at])))
-
-    def _format_written_value(self, at: int) -> str:
-        if self.texts is not None:
-            return describe.format_value_shortened(self.texts[self.columns.written[at]])
+        if self.value_strings is not None:
+            return describe.format_value_shortened(self.value_strings[self.columns.observed[operation]])
         return describe.format_value_shortened(
-            _get_written_value(self.history.ops[int(self.columns.start[at])])
+            _get_observed_value(self.history, int(self.columns.row[operation]))
+        )
+
+    def _format_written_value(self, operation: int) -> str:
+        if self.value_strings is not None:
+            return describe.format_value_shortened(self.value_strings[self.columns.written[operation]])
+        return describe.format_value_shortened(
+            _get_written_value(self.history.ops[int(self.columns.start[operation])])
         )
 
     # Each method below returns the kind of violation, the summary, and the operations that the summary names,
@@ -271,7 +276,7 @@ class ZoneExplainer:
         ]
         but = (
             ""
-            if self.texts
+            if self.value_strings
             else describe.describe_type_mismatch(
                 _get_observed_value(self.history, int(self.columns.row[reader])), written
             )
@@ -282,14 +287,18 @@ class ZoneExplainer:
             [reader],
         )
 
-    def _explain_lost_update(self, one: int, other: int) -> tuple[str, str, list[int]]:
-        value = self._format_observed_value(one)
+    def _explain_lost_update(self, cas: int, other_cas: int) -> tuple[str, str, list[int]]:
+        value = self._format_observed_value(cas)
         summary = (
-            f"{self._describe_operation(one)} and {self._describe_operation(other)}, "
+            f"{self._describe_operation(cas)} and {self._describe_operation(other_cas)}, "
             f"but the register held {value} only once."
         )
-        later, earlier = (one, other) if self.ends[one] > self.ends[other] else (other, one)
-        return "Lost update", summary, [later, earlier, *self._find_writer_of_observed_value(one)]
+        later, earlier = (
+            (cas, other_cas)
+            if self.effective_finish[cas] > self.effective_finish[other_cas]
+            else (other_cas, cas)
+        )
+        return "Lost update", summary, [later, earlier, *self._find_writer_of_observed_value(cas)]
 
     def _explain_cas_cycle(self, cas: int) -> tuple[str, str, list[int]]:
         summary = (
@@ -298,36 +307,39 @@ class ZoneExplainer:
         )
         return "Circular compare-and-sets", summary, [cas, *self._find_writer_of_observed_value(cas)]
 
-    def _explain_order_violation(self, finished: int, started: int) -> tuple[str, str, list[int]]:
+    def _explain_order_violation(self, finished_first: int, started_later: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        finished = self._find_proof_that_operation_took_effect(finished)
-        for writer in self._find_writer_of_observed_value(finished):
-            if columns.start[writer] > columns.finish[finished]:  # a simpler violation than the one found
-                started = writer
-        if columns.written[started] == columns.observed[finished]:
+        finished_first = self._find_proof_that_operation_took_effect(finished_first)
+        for writer in self._find_writer_of_observed_value(finished_first):
+            if (
+                columns.start[writer] > columns.finish[finished_first]
+            ):  # a simpler violation than the one found
+                started_later = writer
+        if columns.written[started_later] == columns.observed[finished_first]:
             summary = (
-                f"{self._describe_operation(finished)} before that value was written: "
-                f"{self._describe_operation(started)}."
+                f"{self._describe_operation(finished_first)} before that value was written: "
+                f"{self._describe_operation(started_later)}."
             )
-            return "Read from the future", summary, [finished, started]
-        if columns.kind[started] == WRITE:
+            return "Read from the future", summary, [finished_first, started_later]
+        if columns.kind[started_later] == WRITE:
             summary = (
-                f"{self._describe_operation(finished)}, which derives from a value that was written "
-                f"only later: {self._describe_operation(started)}."
+                f"{self._describe_operation(finished_first)}, which derives from a value that was written "
+                f"only later: {self._describe_operation(started_later)}."
             )
-            return "Read from the future", summary, [finished, started]
-        chain = self._find_cas_chain_ends(finished, started)
-        why = f" although {self._format_observed_value(started)} had already been replaced"
-        if chain and self._format_observed_value(started) == describe.format_value_shortened(None):
+            return "Read from the future", summary, [finished_first, started_later]
+        chain = self._find_cas_chain_ends(finished_first, started_later)
+        why = f" although {self._format_observed_value(started_later)} had already been replaced"
+        if chain and self._format_observed_value(started_later) == describe.format_value_shortened(None):
             why = f": it found no value, although {self._format_written_value(chain[0])} had been written"
         summary = (
-            f"{self._describe_operation(started)}{why}: {' and '.join(map(self._describe_operation, chain))}"
-            + ("" if finished in chain else f", and {self._describe_operation(finished)}")
+            f"{self._describe_operation(started_later)}{why}: "
+            f"{' and '.join(map(self._describe_operation, chain))}"
+            + ("" if finished_first in chain else f", and {self._describe_operation(finished_first)}")
         )
         return (
             "Stale read",
             summary + ".",
-            [started, *self._find_writer_of_observed_value(started), *chain, finished],
+            [started_later, *self._find_writer_of_observed_value(started_later), *chain, finished_first],
         )
 
     def _find_cas_chain_ends(self, later: int, earlier: int) -> list[int]:
@@ -348,23 +360,27 @@ class ZoneExplainer:
             [at] = self._find_writer_of_observed_value(at)
         return list(dict.fromkeys([found[-1], found[0]])) if found else []
 
-    def _explain_zone_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
+    def _explain_zone_conflict(
+        self, old_first_finisher: int, old_last_starter: int, new_first_finisher: int, new_last_starter: int
+    ) -> tuple[str, str, list[int]]:
         columns = self.columns
-        f_a, f_b = (
-            self._find_proof_that_operation_took_effect(f_a) if f_a >= 0 else f_a,
-            self._find_proof_that_operation_took_effect(f_b),
+        old_first_finisher, new_first_finisher = (
+            self._find_proof_that_operation_took_effect(old_first_finisher)
+            if old_first_finisher >= 0
+            else old_first_finisher,
+            self._find_proof_that_operation_took_effect(new_first_finisher),
         )
-        new_writer = self._find_write_at_start_of_cas_chain(f_b)
-        s_a = self._find_first_stale_read(s_a, f_b)
+        new_writer = self._find_write_at_start_of_cas_chain(new_first_finisher)
+        old_last_starter = self._find_first_stale_read(old_last_starter, new_first_finisher)
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
-        if columns.finish[new_writer] < columns.start[s_a]:
-            f_b = new_writer
-        old = self._format_observed_value(s_a)
-        if f_a >= 0 and columns.finish[f_a] < columns.start[new_writer]:
-            s_b = new_writer
-        for old_writer in self._find_writer_of_observed_value(s_a):
-            if columns.finish[old_writer] < columns.start[s_b]:
-                f_a = old_writer
+        if columns.finish[new_writer] < columns.start[old_last_starter]:
+            new_first_finisher = new_writer
+        old = self._format_observed_value(old_last_starter)
+        if old_first_finisher >= 0 and columns.finish[old_first_finisher] < columns.start[new_writer]:
+            new_last_starter = new_writer
+        for old_writer in self._find_writer_of_observed_value(old_last_starter):
+            if columns.finish[old_writer] < columns.start[new_last_starter]:
+                old_first_finisher = old_writer
         kind = "Stale read"
         note = ""
         if not self._is_any_value_observed(
@@ -372,56 +388,74 @@ class ZoneExplainer:
         ):
             if self._has_later_observed_write(new_writer):
                 note = f" (no client read {self._format_written_value(new_writer)} before it was overwritten)"
-            elif not self.writes_last:
+            elif not self.writes_are_durable:
                 kind, note = "Lost write", f" (no client ever read {self._format_written_value(new_writer)})"
-        gap = (self.history.time[columns.start[s_a]] - self.history.time[columns.finish[f_b]]) / 1e9
+        gap = (
+            self.history.time[columns.start[old_last_starter]]
+            - self.history.time[columns.finish[new_first_finisher]]
+        ) / 1e9
         since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
-        summary = f"{self._describe_operation(s_a)}, but {since}{self._describe_operation(f_b)}{note}. "
-        if f_a < 0:
-            made = "is" if columns.observed[s_a] == self.key else "derives from"
+        summary = (
+            f"{self._describe_operation(old_last_starter)}, "
+            f"but {since}{self._describe_operation(new_first_finisher)}{note}. "
+        )
+        if old_first_finisher < 0:
+            made = "is" if columns.observed[old_last_starter] == self.key else "derives from"
             is_empty = made == "is" and old == describe.format_value_shortened(None)
             summary += _FOUND_NO_VALUE if is_empty else f"And {old} {made} the initial value."
         else:
             summary += (
-                f"And {old} is the older value: {self._describe_operation(f_a)}. That completed "
-                f"before {self._describe_operation(s_b)}."
+                f"And {old} is the older value: {self._describe_operation(old_first_finisher)}. "
+                "That completed "
+                f"before {self._describe_operation(new_last_starter)}."
             )
         return (
             kind,
             summary,
-            [s_a, *self._find_writer_of_observed_value(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)],
+            [
+                old_last_starter,
+                *self._find_writer_of_observed_value(old_last_starter),
+                old_first_finisher,
+                new_writer,
+                new_first_finisher,
+                *[new_last_starter] * (old_first_finisher >= 0),
+            ],
         )
 
-    def _find_first_stale_read(self, late: int, over: int) -> int:
-        """Return the simplest example of a stale read that missed the write `over`.
+    def _find_first_stale_read(self, stale_read: int, missed_write: int) -> int:
+        """Return the simplest example of a stale read that missed `missed_write`.
 
-        `late` is a read that is known to have missed that write. The candidates are the operations that began
-        after `over` completed, but still observed the value of `late`, or a value linked to it by
-        compare-and-sets. The candidate with the oldest value wins. Among equals, the one that completed first
-        wins.
+        `stale_read` is a read that is known to have missed that write. The candidates are the operations that
+        began after `missed_write` completed, but still observed the value of `stale_read`, or a value linked
+        to it by compare-and-sets. The candidate with the oldest value wins. Among equals, the one that
+        completed first wins.
         """
         columns = self.columns
-        root = columns.observed[late]
+        root = columns.observed[stale_read]
         while (writer := self.writers[root]) >= 0 and columns.kind[writer] == CAS:
             root = columns.observed[writer]
         for value in self._list_values_along_cas_chain(int(root)):
             observers = self.mine[columns.observed[self.mine] == value]
             began_late = observers[
-                (columns.start[observers] > columns.finish[over]) & (self.ends[observers] < columns.horizon)
+                (columns.start[observers] > columns.finish[missed_write])
+                & (self.effective_finish[observers] < columns.horizon)
             ]
             if len(began_late):
-                return int(began_late[np.argmin(self.ends[began_late])])
-        return late
+                return int(began_late[np.argmin(self.effective_finish[began_late])])
+        return stale_read
 
-    def _find_proof_that_operation_took_effect(self, at: int) -> int:
-        """Return the operation whose completion proves that the operation `at` took effect.
+    def _find_proof_that_operation_took_effect(self, operation: int) -> int:
+        """Return the operation whose completion proves that `operation` took effect.
 
-        Normally that is `at` itself. If `at` crashed, it is the first completed operation that observed its
-        value, directly or through other crashed operations.
+        Normally that is `operation` itself. If `operation` crashed, it is the first completed operation that
+        observed its value, directly or through other crashed operations.
         """
-        if self.columns.finish[at] == self.ends[at] or self.ends[at] >= self.columns.horizon:
-            return at
-        [witness] = self.mine[self.columns.finish[self.mine] == self.ends[at]].tolist()
+        if (
+            self.columns.finish[operation] == self.effective_finish[operation]
+            or self.effective_finish[operation] >= self.columns.horizon
+        ):
+            return operation
+        [witness] = self.mine[self.columns.finish[self.mine] == self.effective_finish[operation]].tolist()
         return int(witness)
 
     def _has_later_observed_write(self, writer: int) -> bool:
@@ -444,21 +478,23 @@ class ZoneExplainer:
         writer = int(self.writers[value]) if value >= 0 else -1
         return [] if writer < 0 else [writer]
 
-    def _find_write_at_start_of_cas_chain(self, at: int) -> int:
-        """Return the plain write from which the value of the operation `at` derives.
+    def _find_write_at_start_of_cas_chain(self, operation: int) -> int:
+        """Return the plain write from which the value of `operation` derives.
 
         For example, after write(1) and cas(1, 2), a read of 2 derives from write(1).
         """
         columns = self.columns
-        while columns.kind[at] != WRITE:
-            [at] = self._find_writer_of_observed_value(at)
-        return at
+        while columns.kind[operation] != WRITE:
+            [operation] = self._find_writer_of_observed_value(operation)
+        return operation
 
     def _list_values_along_cas_chain(self, first: int) -> list[int]:
         """Return the value `first`, then the value that a compare-and-set replaced it with, and so on."""
         columns = self.columns
         values = [first]
-        cas = self.mine[(columns.kind[self.mine] == CAS) & (self.ends[self.mine] < columns.horizon)]
+        cas = self.mine[
+            (columns.kind[self.mine] == CAS) & (self.effective_finish[self.mine] < columns.horizon)
+        ]
         successor = np.full(columns.values, -1, np.int64)
         successor[columns.observed[cas]] = columns.written[cas]
         while successor[values[-1]] >= 0:
@@ -466,19 +502,19 @@ class ZoneExplainer:
         return values
 
 
-def build_misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evidence:
+def build_misplaced_append_evidence(history: History, violation: MisplacedAppend) -> Evidence:
     """Build the evidence for an appended string that was read at more positions than it was written."""
-    one, other = found.reads
+    one, other = violation.reads
     piece = describe.format_value_shortened(
-        history.ops[int(history.operations.invoke[found.makers[0]])].value
+        history.ops[int(history.operations.invoke[violation.writers[0]])].value
     )
     first, second = (
-        f"{describe.format_value_shortened(text) if text else 'nothing'}" for text in found.after
+        f"{describe.format_value_shortened(text) if text else 'nothing'}" for text in violation.after
     )
-    if len(found.makers) > 1:
+    if len(violation.writers) > 1:
         kind = "Appended twice" if one == other else "Two orders"
-        description = "; ".join(describe.describe_operation(history, read) for read in found.all_reads)
-        description += f". {piece} is at {found.positions} positions there, and too few appends wrote it"
+        description = "; ".join(describe.describe_operation(history, read) for read in violation.all_reads)
+        description += f". {piece} is at {violation.positions} positions there, and too few appends wrote it"
     elif one == other:
         kind, description = (
             "Appended twice",
@@ -489,9 +525,9 @@ def build_misplaced_append_evidence(history: History, found: MisplacedAppend) ->
         kind = "Two orders"
         description = f"{describe.describe_operation(history, one)}, which has {piece} after {first}; but "
         description += f"{describe.describe_operation(history, other)}, which has it after {second}"
-    name = history.keys[found.key]
+    name = history.keys[violation.key]
     where = "" if name is None else f" on key {name}"
-    rows = sorted({one, other, *found.all_reads, *found.makers})
+    rows = sorted({one, other, *violation.all_reads, *violation.writers})
     return Evidence(
         kind=describe.slugify(kind),
         summary=f"{kind}{where}: {description}.",
@@ -513,53 +549,60 @@ class VersionExplainer:
         self.columns = columns
         self.key = key
 
-    def build_evidence(self, found: int, shown: list[int]) -> Evidence:
+    def build_evidence(self, result_code: int, proof_operations: list[int]) -> Evidence:
         from splitbrain.checkers.linearizability import _versioned
 
-        shown = [at for at in shown if at >= 0]
-        text = [self._describe_operation(at) for at in shown]
-        accused = shown[-1]
-        if found == _versioned.TWO_WRITES:
+        proof_operations = [at for at in proof_operations if at >= 0]
+        text = [self._describe_operation(at) for at in proof_operations]
+        offending_operation = proof_operations[-1]
+        if result_code == _versioned.TWO_WRITES:
             kind, summary = "Two writes of one version", f"{text[0]}, and {text[1]}."
-        elif found == _versioned.TWO_VALUES:
+        elif result_code == _versioned.TWO_VALUES:
             kind, summary = "Two values of one version", f"{text[0]}, but {text[1]}."
-        elif found == _versioned.NO_WRITE:
+        elif result_code == _versioned.NO_WRITE:
             kind, summary = "Version from nowhere", f"{text[0]}, but no write can have created that version."
-        elif found == _versioned.BACKWARD:
+        elif result_code == _versioned.BACKWARD:
             kind = "Versions against time"
             summary = f"{text[0]}, which completed before {text[1]}."
-            if self._is_read_before_its_write(shown[0]):
-                accused = shown[0]
+            if self._is_read_before_its_write(proof_operations[0]):
+                offending_operation = proof_operations[0]
         else:
             kind, summary = "Compare-and-set of another value", f"{text[0]}, but the version before it "
-            accused = shown[0]
+            offending_operation = proof_operations[0]
             if len(text) > 1:
                 summary += f"has another value: {text[1]}."
             else:
                 summary += "is the initial value."
-        writers = [writer for at in shown if at != accused for writer in self._find_writer_of_read(at)]
-        rows = [int(self.columns.row[at]) for at in dict.fromkeys([*shown, *writers])]
-        guilty = int(self.columns.row[accused])
+        writers = [
+            writer
+            for at in proof_operations
+            if at != offending_operation
+            for writer in self._find_writer_of_read(at)
+        ]
+        rows = [int(self.columns.row[at]) for at in dict.fromkeys([*proof_operations, *writers])]
+        offending_row = int(self.columns.row[offending_operation])
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind}{where}: {summary}",
             operations=describe.list_event_indices(self.history, rows),
-            accused=int(self.history.operations.invoke[guilty]),
+            accused=int(self.history.operations.invoke[offending_row]),
             key=name,
             details={
                 "kind": kind,
                 "operations": [
                     *text,
-                    *map(partial(describe.describe_operation, self.history), rows[len(shown) :]),
+                    *map(partial(describe.describe_operation, self.history), rows[len(proof_operations) :]),
                 ],
                 **build_register_diagram(
                     self.history,
                     rows,
-                    guilty,
+                    offending_row,
                     f"{kind}: {summary}",
-                    trusted=[row for row in rows if self.history.fs[self.history.operations.f[row]] == "cas"],
+                    assumed_legal_cas_rows=[
+                        row for row in rows if self.history.fs[self.history.operations.f[row]] == "cas"
+                    ],
                     initial=self.columns.initial.get(self.key),
                 ),
             },
@@ -581,17 +624,17 @@ class VersionExplainer:
         found: list[int] = writers[same if len(same) else np.flatnonzero(versions < 0)][:1].tolist()
         return found
 
-    def _is_read_before_its_write(self, at: int) -> bool:
-        """Return whether the operation `at` is a read that completed before the write of its value began."""
-        has_value = self.columns.kind[at] == READ and self.columns.observed[at] != self.key
-        return bool(has_value) and not self._find_writer_of_read(at)
+    def _is_read_before_its_write(self, operation: int) -> bool:
+        """Return whether `operation` is a read that completed before the write of its value began."""
+        has_value = self.columns.kind[operation] == READ and self.columns.observed[operation] != self.key
+        return bool(has_value) and not self._find_writer_of_read(operation)
 
-    def _get_reported_version(self, at: int) -> int:
-        return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])
+    def _get_reported_version(self, operation: int) -> int:
+        return int(self.history.version[self.history.operations.complete[self.columns.row[operation]]])
 
-    def _describe_operation(self, at: int) -> str:
-        text = describe.describe_operation(self.history, int(self.columns.row[at]))
-        return f"{text} with version {self._get_reported_version(at)}"
+    def _describe_operation(self, operation: int) -> str:
+        text = describe.describe_operation(self.history, int(self.columns.row[operation]))
+        return f"{text} with version {self._get_reported_version(operation)}"
 
 
 def _get_written_value(op: Op) -> Any:

@@ -54,17 +54,18 @@ def build_diagram(
     history: History,
     model: Model,
     rows: Sequence[int],
-    why: str,
+    explanation: str,
     calls: Sequence[Call] | None = None,
-    accused: int | None = None,
+    offending_index: int | None = None,
 ) -> dict[str, Any] | None:
     """Build the JSON data for a diagram that shows why the operations at `rows` are not linearizable.
 
     - `rows` are positions in `history.operations`, in invocation order.
-    - `why` is the sentence that explains the violation.
+    - `explanation` is one sentence about the violation.
     - `calls` has the same operations as `Call` objects for `model`. By default it is computed from `rows`.
-    - `accused` is the index in `rows` of the operation to blame. The others must be linearizable without it.
-      By default, the diagram blames the operation at which the best partial linearization gets stuck.
+    - `offending_index` is the index in `rows` of the operation to blame. The others must be linearizable
+      without it. By default, the diagram blames the operation at which the best partial linearization gets
+      stuck.
 
     Return None if there are too many operations, or if none can be blamed.
     """
@@ -79,7 +80,9 @@ def build_diagram(
     ]
     if calls is None:
         calls = to_model_calls(history, model, rows)
-    order, stuck = _find_best_partial_linearization(model, calls, start, finish, len(history), accused)
+    order, stuck = _find_best_partial_linearization(
+        model, calls, start, finish, len(history), offending_index
+    )
     if stuck is None:
         return None
     states = [model.initial]
@@ -101,7 +104,7 @@ def build_diagram(
         "order": list(order),
         "states": [_format_state(state) for state in states],
         "stuck": stuck,
-        "why": why,
+        "why": explanation,
     }
 
 
@@ -111,7 +114,7 @@ def _find_best_partial_linearization(
     start: list[int],
     finish: list[int],
     horizon: int,
-    without: int | None,
+    excluded_call: int | None,
 ) -> tuple[tuple[int, ...], int | None]:
     """Linearize as much of `calls` as possible. Return (order, stuck), both as indices into `calls`.
 
@@ -119,10 +122,10 @@ def _find_best_partial_linearization(
     `horizon`. `stuck` is the first call, in completion order, that could not be linearized. It is None if all
     calls are linearizable, or if the search is too large.
 
-    If `without` is given, that call is left out. `stuck` is then `without` if the other calls are
+    If `excluded_call` is given, that call is left out. `stuck` is then `excluded_call` if the other calls are
     linearizable, and None if they are not.
     """
-    others = [at for at in range(len(calls)) if at != without]
+    others = [at for at in range(len(calls)) if at != excluded_call]
     returns = sorted((at for at in others if finish[at] < horizon), key=finish.__getitem__)
     seen: set[tuple[int, Any]] = set()
     open_: list[_Configuration] = [(0, model.initial, ())]
@@ -136,7 +139,7 @@ def _find_best_partial_linearization(
             return (), None
         frontier = next((i for i, at in enumerate(returns) if not done >> at & 1), None)
         if frontier is None:
-            return order, without
+            return order, excluded_call
         # Among orders that pass equally many completions, prefer the shortest.
         best = max(best, (frontier, -len(order), order))
         for at in reversed(others):
@@ -144,7 +147,7 @@ def _find_best_partial_linearization(
                 after = model.step(state, calls[at])
                 if after is not IMPOSSIBLE:
                     open_.append((done | 1 << at, after, (*order, at)))
-    return best[2], returns[best[0]] if without is None else None
+    return best[2], returns[best[0]] if excluded_call is None else None
 
 
 def _format_call(call: Call) -> str:

@@ -36,25 +36,25 @@ class ViolationCandidate:
 
 
 def rank_violations(
-    history: History, found: Sequence[ViolationCandidate], count: int
+    history: History, violations: Sequence[ViolationCandidate], count: int
 ) -> Sequence[ViolationCandidate]:
     """Return the `count` most informative violations, best first. If that is more than one, it includes the
     earliest."""
-    if not count or len(found) <= 1:
-        return found[:count]
-    event = np.array([one.event for one in found])
-    over = np.array([one.event if one.over is None else max(one.over, 0) for one in found])
+    if not count or len(violations) <= 1:
+        return violations[:count]
+    event = np.array([one.event for one in violations])
+    over = np.array([one.event if one.over is None else max(one.over, 0) for one in violations])
     at = history.time[event]
-    when = np.full(len(found), 2)
+    when = np.full(len(violations), 2)
     for fault in list_injected_faults(history):
         when[(when == 2) & (at >= fault.begin_ns)] = 1
         when[(at >= fault.begin_ns) & (at <= fault.end_ns)] = 0
-    searched = np.array([one.over is None for one in found])
+    searched = np.array([one.over is None for one in violations])
     order = np.lexsort((event, history.time[over] - at, searched, when))
     chosen, earliest = order[:count].tolist(), int(event.argmin())
     if count > 1 and earliest not in chosen:
         chosen[-1] = earliest
-    return [found[place] for place in chosen]
+    return [violations[place] for place in chosen]
 
 
 # Earlier names.

@@ -51,22 +51,22 @@ def find_stale_read(problem: SearchProblem, read: int) -> StaleRead | None:
 
 
 def build_stale_read_evidence(
-    history: History, key: int, rows: Ints, found: StaleRead, initial: Any
+    history: History, key: int, rows: Ints, stale_read: StaleRead, initial: Any
 ) -> Evidence:
-    """Build the evidence for the stale read `found` on `key`, a register whose initial value is `initial`.
+    """Build the evidence for a stale read on `key`, a register whose initial value is `initial`.
 
-    `found` identifies operations by their index in a search problem, and `rows` maps those indices to
+    `stale_read` identifies operations by their index in a search problem, and `rows` maps those indices to
     positions in `history.operations`.
     """
-    read, replaced = int(rows[found.read]), int(rows[found.replaced])
+    read, replaced = int(rows[stale_read.read]), int(rows[stale_read.replaced])
     operations, time = history.operations, history.time
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9
     shown = describe.format_value_shortened(history.results(operations.take(np.array([read])))[0])
     summary = f"{describe.describe_operation(history, read)}, but {gap:.3f} s before that began, "
     summary += f"{describe.describe_operation(history, replaced)}. "
     named = [replaced, read]
-    if found.writer >= 0:
-        writer = int(rows[found.writer])
+    if stale_read.writer >= 0:
+        writer = int(rows[stale_read.writer])
         named = [writer, *named]
         summary += f"And {shown} is the older value: {describe.describe_operation(history, writer)}."
     elif shown == describe.format_value_shortened(None):
@@ -88,7 +88,7 @@ def build_stale_read_evidence(
                 history,
                 named,
                 read,
-                trusted=[row for row in named if history.fs[operations.f[row]] == "cas"],
+                assumed_legal_cas_rows=[row for row in named if history.fs[operations.f[row]] == "cas"],
                 initial=initial,
             ),
         },

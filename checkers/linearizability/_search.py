@@ -130,22 +130,32 @@ def search_for_linearization(
     state.
     """
     values = 1 + max(problem.initial, _max_or_zero(problem.observed), _max_or_zero(problem.written))
-    plan = build_search_arrays(
+    problem_arrays = build_search_arrays(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon,
         problem.initial, values,
     )  # fmt: skip
-    if not len(plan.returns):
+    if not len(problem_arrays.completion_order):
         return SearchResult("linearizable", 0)
-    steps = _TransitionTable(plan, step)
-    runs = [
-        _SearchState(plan, problem.initial, steps, 0),
-        _SearchState(plan, problem.initial, steps, _STRETCH),
+    transitions = _TransitionTable(problem_arrays, step)
+    searches = [
+        _SearchState(problem_arrays, problem.initial, transitions, 0),
+        _SearchState(problem_arrays, problem.initial, transitions, _STRETCH),
     ]
-    outcome = _interleave_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
-    passed = max(run.max_completions_linearized for run in runs)
-    stuck = -1 if passed == len(plan.returns) else int(plan.position[plan.returns[passed]])
+    outcome = _interleave_searches(
+        searches, _HEAD_START * len(problem_arrays.completion_order), deadline, memory_bytes_max // 2
+    )
+    passed = max(run.max_completions_linearized for run in searches)
+    stuck = (
+        -1
+        if passed == len(problem_arrays.completion_order)
+        else int(problem_arrays.position[problem_arrays.completion_order[passed]])
+    )
     return SearchResult(
-        _VERDICTS[outcome], sum(run.configurations_visited for run in runs), stuck, passed, len(plan.returns)
+        _VERDICTS[outcome],
+        sum(run.configurations_visited for run in searches),
+        stuck,
+        passed,
+        len(problem_arrays.completion_order),
     )
 
 
@@ -167,21 +177,21 @@ def precompile_search_functions() -> None:
 
 
 def _interleave_searches(
-    runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int
+    searches: list[_SearchState], head_start: int, deadline: float, memory_bytes_max: int
 ) -> int:
     """Run several searches of the same problem in turns, and return the status of the first that finishes.
 
-    `runs[0]` runs alone until it has visited `patience` states. After that, all searches get equal time. The
-    status is LINEARIZABLE or EXHAUSTED (not linearizable) if a search finishes, RUNNING if the deadline
-    passes, and FULL if all searches run out of memory.
+    `searches[0]` runs alone until it has visited `head_start` states. After that, all searches get equal
+    time. The status is LINEARIZABLE or EXHAUSTED (not linearizable) if a search finishes, RUNNING if the
+    deadline passes, and FULL if all searches run out of memory.
     """
-    spent = dict.fromkeys(runs, 0.0)
+    spent = dict.fromkeys(searches, 0.0)
     while spent:
         began = time.monotonic()
         if began > deadline:
             return kernel.RUNNING
-        first = runs[0] in spent and runs[0].configurations_visited < patience
-        run = runs[0] if first else min(spent, key=spent.__getitem__)
+        first = searches[0] in spent and searches[0].configurations_visited < head_start
+        run = searches[0] if first else min(spent, key=spent.__getitem__)
         outcome = run.continue_search(memory_bytes_max)
         if outcome in (kernel.LINEARIZABLE, kernel.EXHAUSTED):
             return outcome
@@ -194,107 +204,128 @@ def _interleave_searches(
 class _TransitionTable:
     """A model's state transition table, filled on demand."""
 
-    def __init__(self, plan: SearchArrays, step: Callable[[int, int], int] | None) -> None:
+    def __init__(self, problem_arrays: SearchArrays, step: Callable[[int, int], int] | None) -> None:
         self.table = np.full((1 << 8, 3), -1, np.int64)
-        self._plan = plan
+        self._problem_arrays = problem_arrays
         self._step = step
         self._known: set[tuple[int, int]] = set()
         self._states: set[int] = set()
 
-    def add_transitions(self, state: int, missing: int, window: Shorts) -> None:
+    def add_transitions(self, state: int, missing_operation_id: int, open_operations: Shorts) -> None:
         """Add to the table the state that results from applying one operation in `state`.
 
-        `missing` is that operation's id. `window` lists the operations in progress. If `state` is new to the
-        table, their transitions are added too, because the search will need them next.
+        `missing_operation_id` is that operation's id. `open_operations` lists the operations in progress. If
+        `state` is new to the table, their transitions are added too, because the search will need them next.
         """
         assert self._step is not None, "an operation of a TABLE model, and no model"
-        classes = {missing}
+        classes = {missing_operation_id}
         if state not in self._states:
             self._states.add(state)
-            classes.update(self._plan.ops[window, kernel.OBSERVED].tolist())
-        for class_ in classes:
-            if (state, class_) not in self._known:
-                self._known.add((state, class_))
+            classes.update(self._problem_arrays.ops[open_operations, kernel.OBSERVED].tolist())
+        for operation_id in classes:
+            if (state, operation_id) not in self._known:
+                self._known.add((state, operation_id))
                 if 2 * len(self._known) > len(self.table):
                     self.table = kernel.grow_transition_table(self.table)
-                kernel.add_transition(self.table, state, class_, self._step(state, class_))
+                kernel.add_transition(self.table, state, operation_id, self._step(state, operation_id))
 
 
 class _SearchState:
     """The state of one search: the arrays that the compiled code works on, which grow as needed."""
 
-    def __init__(self, plan: SearchArrays, initial: int, steps: _TransitionTable, stretch: int) -> None:
-        self._plan = plan
-        self._steps = steps
-        self._stretch = stretch
-        self._room = plan.slots + len(plan.crashed)
+    def __init__(
+        self,
+        problem_arrays: SearchArrays,
+        initial: int,
+        transitions: _TransitionTable,
+        completions_per_round: int,
+    ) -> None:
+        self._problem_arrays = problem_arrays
+        self._transitions = transitions
+        self._completions_per_round = completions_per_round
+        self._room = problem_arrays.slots + len(problem_arrays.crashed_groups)
         capacity = 1 << 8
-        words = 1 + (plan.slots + 63) // 64 + len(plan.guards)
+        words = 1 + (problem_arrays.slots + 63) // 64 + len(problem_arrays.guard_masks)
         self._configurations = np.zeros((capacity, words), np.uint64)
         self._configurations[0, 0] = initial
         self._links = np.full((capacity, kernel.LINK_FIELDS), -1, np.int32)
-        self._index = np.full(2 * capacity, -1, np.int32)
+        self._visited_index = np.full(2 * capacity, -1, np.int32)
         self._stack = np.empty((capacity + 2 * self._room, 2), np.int32)
         self._stack[0] = 0, kernel.ENTER
-        self._parked = np.empty(capacity, np.int32)
-        values = len(plan.values)
-        self._stamps = np.zeros(plan.classes + values, np.int64)
-        self._demanded = np.zeros(values, np.int32)
-        registers = self._registers = np.zeros(kernel.REGISTERS, np.int64)
-        registers[kernel.COUNT] = registers[kernel.SEEDS] = registers[kernel.STACKED] = 1
-        registers[kernel.LIMIT] = stretch - 1
-        at_once = np.flatnonzero(plan.ops[:, kernel.BEGIN] == 0)
-        self._window = np.zeros(plan.slots, np.int32)
-        self._window[: len(at_once)] = at_once[np.argsort(plan.ops[at_once, kernel.RANK])]
-        registers[kernel.OPEN] = len(at_once)
+        self._next_round_seeds = np.empty(capacity, np.int32)
+        values = len(problem_arrays.value_constraints)
+        self._visit_marks = np.zeros(problem_arrays.classes + values, np.int64)
+        self._needed_values = np.zeros(values, np.int32)
+        search_variables = self._search_variables = np.zeros(kernel.REGISTERS, np.int64)
+        search_variables[kernel.COUNT] = search_variables[kernel.SEEDS] = search_variables[kernel.STACKED] = 1
+        search_variables[kernel.LIMIT] = completions_per_round - 1
+        at_once = np.flatnonzero(problem_arrays.ops[:, kernel.BEGIN] == 0)
+        self._open_operations = np.zeros(problem_arrays.slots, np.int32)
+        self._open_operations[: len(at_once)] = at_once[np.argsort(problem_arrays.ops[at_once, kernel.RANK])]
+        search_variables[kernel.OPEN] = len(at_once)
 
     @property
     def max_completions_linearized(self) -> int:
         """How many operations, in completion order, the search's best attempt has linearized."""
-        return int(self._registers[kernel.REACHED])
+        return int(self._search_variables[kernel.REACHED])
 
     @property
     def configurations_visited(self) -> int:
-        registers = self._registers
-        return int(registers[kernel.ENTERED] + registers[kernel.COUNT] - registers[kernel.SEEDS])
+        search_variables = self._search_variables
+        return int(
+            search_variables[kernel.ENTERED] + search_variables[kernel.COUNT] - search_variables[kernel.SEEDS]
+        )
 
     def continue_search(self, memory_bytes_max: int) -> int:
         """Continue the search for up to `_MOVES` moves, and return its status.
 
         The status is RUNNING, LINEARIZABLE, EXHAUSTED (not linearizable) or FULL (out of memory).
         """
-        plan, registers = self._plan, self._registers
+        problem_arrays, search_variables = self._problem_arrays, self._search_variables
         while True:
             outcome: int = kernel.run_search(
-                plan.ops, plan.returns, plan.begins, plan.begun, plan.crashed, plan.begins_crashed,
-                plan.makers, plan.makers_from, plan.values, plan.guards, self._configurations, self._links,
-                self._index, self._stack, self._parked, self._window, self._stamps, self._demanded,
-                self._steps.table, registers, self._stretch, _MOVES,
+                problem_arrays.ops, problem_arrays.completion_order, problem_arrays.invocation_order,
+                problem_arrays.invoked_counts, problem_arrays.crashed_groups, problem_arrays.crashed_starts,
+                problem_arrays.crashed_writers, problem_arrays.crashed_writer_offsets,
+                problem_arrays.value_constraints, problem_arrays.guard_masks, self._configurations,
+                self._links, self._visited_index, self._stack, self._next_round_seeds, self._open_operations,
+                self._visit_marks, self._needed_values, self._transitions.table, search_variables,
+                self._completions_per_round, _MOVES,
             )  # fmt: skip
             if outcome == kernel.FULL:
                 if not self._grow_full_arrays(memory_bytes_max):
                     return outcome
             elif outcome == kernel.MISSING:
-                window = self._window[: registers[kernel.OPEN]]
-                state, class_ = registers[kernel.MISSING_STATE], registers[kernel.MISSING_CLASS]
-                self._steps.add_transitions(int(state), int(class_), window)
+                open_operations = self._open_operations[: search_variables[kernel.OPEN]]
+                state, operation_id = (
+                    search_variables[kernel.MISSING_STATE],
+                    search_variables[kernel.MISSING_CLASS],
+                )
+                self._transitions.add_transitions(int(state), int(operation_id), open_operations)
             else:
                 return outcome
 
     def _grow_full_arrays(self, memory_bytes_max: int) -> bool:
         """Enlarge the arrays that are full. Return False if that would exceed the memory limit."""
-        count, stacked = int(self._registers[kernel.COUNT]), int(self._registers[kernel.STACKED])
-        arrays = (self._configurations, self._links, self._index, self._stack, self._parked)
+        count, stacked = (
+            int(self._search_variables[kernel.COUNT]),
+            int(self._search_variables[kernel.STACKED]),
+        )
+        arrays = (self._configurations, self._links, self._visited_index, self._stack, self._next_round_seeds)
         if 2 * sum(array.nbytes for array in arrays) > memory_bytes_max:
             return False
         if count == len(self._configurations):
             self._configurations = _grow_array(self._configurations)
             self._links = _grow_array(self._links)
-            self._parked = _grow_array(self._parked)
-        if 2 * count >= len(self._index):
-            self._index = np.full(2 * len(self._index), -1, np.int32)
+            self._next_round_seeds = _grow_array(self._next_round_seeds)
+        if 2 * count >= len(self._visited_index):
+            self._visited_index = np.full(2 * len(self._visited_index), -1, np.int32)
             kernel.rebuild_visited_index(
-                self._configurations, self._links, self._index, self._plan.guards, self._registers
+                self._configurations,
+                self._links,
+                self._visited_index,
+                self._problem_arrays.guard_masks,
+                self._search_variables,
             )
         if len(self._stack) < max(stacked, len(self._configurations)) + self._room:
             self._stack = _grow_array(self._stack)

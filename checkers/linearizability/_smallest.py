@@ -47,13 +47,13 @@ class Counterexample:
     """Whether the part includes the start of the history. If not, it fails from every starting state."""
 
 
-def shrink_counterexample(problem: SearchProblem, step: Step, stuck: int) -> Counterexample:
+def shrink_counterexample(problem: SearchProblem, step: Step, stuck_operation: int) -> Counterexample:
     """Return a small subset of the problem's operations that is still not linearizable.
 
-    `stuck` is the operation that the search could not linearize, and the subset is taken from around its
-    completion. `step` is the model's transition function, or None for a register.
+    `stuck_operation` is the operation that the search could not linearize, and the subset is taken from
+    around its completion. `step` is the model's transition function, or None for a register.
     """
-    return _Shrinker(problem, step).shrink(stuck)
+    return _Shrinker(problem, step).shrink(stuck_operation)
 
 
 class _Shrinker:
@@ -70,8 +70,8 @@ class _Shrinker:
         completions = np.sort(problem.finish[problem.finish < problem.horizon])
         self.ends: NDArray[np.int64] = completions
 
-    def shrink(self, stuck: int) -> Counterexample:
-        near = int(np.searchsorted(self.ends, self.problem.finish[stuck]))
+    def shrink(self, stuck_operation: int) -> Counterexample:
+        near = int(np.searchsorted(self.ends, self.problem.finish[stuck_operation]))
         first, last = self._find_non_linearizable_interval(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
@@ -79,20 +79,20 @@ class _Shrinker:
         ending = np.where(chosen & (self.problem.finish <= end), self.problem.finish, -1)
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
-    def _find_non_linearizable_interval(self, near: int) -> tuple[int, int]:
+    def _find_non_linearizable_interval(self, near_completion: int) -> tuple[int, int]:
         """Find a short part of the history that is not linearizable on its own.
 
-        The history's completions are numbered from 0, and the search starts around the completion `near`.
-        Return the numbers of the part's first and last completion.
+        The history's completions are numbered from 0, and the search starts around the completion
+        `near_completion`. Return the numbers of the part's first and last completion.
         """
         count = len(self.ends)
         if not self.register:
             # The search looks ahead only for registers. For other models it is stuck exactly at the
             # violation.
-            return 0, near
+            return 0, near_completion
         reach = 8
         while True:
-            first, last = max(near - reach, 0), min(near + reach, count - 1)
+            first, last = max(near_completion - reach, 0), min(near_completion + reach, count - 1)
             whole = first == 0 and last == count - 1
             if whole or self._is_interval_non_linearizable(first, last):
                 break
@@ -129,8 +129,8 @@ class _Shrinker:
         within = (problem.start <= end) & (problem.finish > begin)
         return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
 
-    def _is_subset_non_linearizable(self, begin: int, end: int, chosen: Mask) -> bool:
-        """Return whether the operations in the mask `chosen` are certainly not linearizable.
+    def _is_subset_non_linearizable(self, begin: int, end: int, subset: Mask) -> bool:
+        """Return whether the operations in the mask `subset` are certainly not linearizable.
 
         Operations that extend beyond the events `begin` to `end` are treated as crashed. If `begin` is -1,
         the object starts in its initial state. Otherwise every possible starting value must fail. The result
@@ -139,7 +139,7 @@ class _Shrinker:
         problem = self.problem
         optional = (problem.finish > end) | (problem.start < begin)
         part = replace(problem, finish=np.where(optional, problem.horizon, problem.finish)).select_operations(
-            chosen
+            subset
         )
         if begin < 0:
             states = [problem.initial]
@@ -160,35 +160,35 @@ class _Shrinker:
                 return False
         return True
 
-    def _drop_unneeded_operations(self, begin: int, end: int, chosen: Mask) -> Mask:
-        """Remove as many operations from the mask `chosen` as possible, while the rest stays
+    def _drop_unneeded_operations(self, begin: int, end: int, subset: Mask) -> Mask:
+        """Remove as many operations from the mask `subset` as possible, while the rest stays
         non-linearizable.
 
         It first tries to remove large groups, and then smaller ones. Return the new mask.
         """
-        size = len(chosen)
+        size = len(subset)
         while size and self._has_time_left():
-            candidates = self._find_droppable_operations(chosen)[::-1]
+            candidates = self._find_droppable_operations(subset)[::-1]
             size = min(size, len(candidates))
             dropped = False
             for at in range(0, len(candidates), max(size, 1)):
-                attempt = chosen.copy()
+                attempt = subset.copy()
                 attempt[candidates[at : at + size]] = False
                 if self._is_subset_non_linearizable(begin, end, attempt):
-                    chosen = attempt
+                    subset = attempt
                     dropped = True
                 if not self._has_time_left():
                     break
             if not dropped or size > 1:
                 size //= 2
-        return chosen
+        return subset
 
-    def _find_droppable_operations(self, chosen: Mask) -> NDArray[np.int64]:
+    def _find_droppable_operations(self, subset: Mask) -> NDArray[np.int64]:
         problem = self.problem
-        candidates = problem.read_only & chosen
-        if self.register and not (problem.kind[chosen] == FAILED_CAS).any():
+        candidates = problem.read_only & subset
+        if self.register and not (problem.kind[subset] == FAILED_CAS).any():
             candidates |= (
-                chosen & (problem.written >= 0) & ~np.isin(problem.written, problem.observed[chosen])
+                subset & (problem.written >= 0) & ~np.isin(problem.written, problem.observed[subset])
             )
         return np.flatnonzero(candidates)
 

@@ -50,7 +50,7 @@ class MisplacedAppend:
     """
 
     key: int
-    makers: list[int]
+    writers: list[int]
     """All operations that put or appended the piece."""
     reads: tuple[int, int]
     """Two reads that saw the piece at different positions. They may be the same read."""
@@ -139,7 +139,7 @@ def _collect_kv_operations(history: History, rows: Rows) -> _KvOperations:
 
 
 def _translate_key_to_register_operations(
-    key: int, calls: _KvOperations, found: TranslatedKvKeys
+    key: int, calls: _KvOperations, translated: TranslatedKvKeys
 ) -> list[_Columns] | None:
     """Translate one key's gets, puts and appends to register operations. Return every possible translation.
 
@@ -148,43 +148,45 @@ def _translate_key_to_register_operations(
     first.
 
     Return [] if a string was read at more positions than it was written, and record that violation in
-    `found`. Return None if the key needs the general search, because the reads cannot be split unambiguously
-    into the written strings, or because there are too many translations.
+    `translated`. Return None if the key needs the general search, because the reads cannot be split
+    unambiguously into the written strings, or because there are too many translations.
     """
     if not all(isinstance(value, str) for value in calls.value):
         return None
-    makers: dict[str, list[int]] = {}
+    writers: dict[str, list[int]] = {}
     for at, (f, value) in enumerate(zip(calls.f, calls.value, strict=True)):
         if f != "get":
-            makers.setdefault(value, []).append(at)
+            writers.setdefault(value, []).append(at)
     put = {value for f, value in zip(calls.f, calls.value, strict=True) if f == "put"}
     appended = {value for f, value in zip(calls.f, calls.value, strict=True) if f == "append"}
-    if len(put) < calls.f.count("put") or not _is_prefix_free(makers):
+    if len(put) < calls.f.count("put") or not _is_prefix_free(writers):
         return None
-    tree = _PrefixTree(key, put, appended, found.texts)
+    tree = _PrefixTree(key, put, appended, translated.texts)
     nodes = [
         tree.add_read(value) if f == "get" else -1 for f, value in zip(calls.f, calls.value, strict=True)
     ]
     choices = []
-    for piece, places in tree.places.items():
-        behind = [place for place in places if tree.before[place] != key]
-        if piece in put and piece in appended and len(behind) < len(places):
+    for piece, occurrences in tree.places.items():
+        behind = [place for place in occurrences if tree.before[place] != key]
+        if piece in put and piece in appended and len(behind) < len(occurrences):
             return None  # the object may have been in that state twice
-        if len(behind) > len(makers[piece]) - (piece in put) or len(places) > len(makers[piece]):
+        if len(behind) > len(writers[piece]) - (piece in put) or len(occurrences) > len(writers[piece]):
             # Equal strings that were written n times explain n positions, so the evidence needs one more.
-            places = (behind + places)[:2] if len(makers[piece]) == 1 else behind + places
-            found.two_places.append(_build_misplaced_append(key, calls, tree, nodes, makers[piece], places))
+            occurrences = (behind + occurrences)[:2] if len(writers[piece]) == 1 else behind + occurrences
+            translated.two_places.append(
+                _build_misplaced_append(key, calls, tree, nodes, writers[piece], occurrences)
+            )
             return []
-        if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
+        if math.perm(len(writers[piece]), len(occurrences)) > CHOICES_MAX:
             return None
-        choices.append(tree.list_possible_writer_assignments(places, makers[piece], calls, nodes))
+        choices.append(tree.list_possible_writer_assignments(occurrences, writers[piece], calls, nodes))
     if math.prod(map(len, choices)) > CHOICES_MAX:
         return None
     unread_values = {}
     for at, f in enumerate(calls.f):
         if f != "get":
-            unread_values[at] = len(found.texts)
-            found.texts.append(calls.value[at])
+            unread_values[at] = len(translated.texts)
+            translated.texts.append(calls.value[at])
     ways = []
     for choice in itertools.product(*choices):
         made = dict(itertools.chain.from_iterable(choice))
@@ -213,21 +215,23 @@ def _build_misplaced_append(
     key: int,
     calls: _KvOperations,
     tree: _PrefixTree,
-    nodes: Sequence[int],
-    makers: Sequence[int],
-    places: Sequence[int],
+    node_read_by_call: Sequence[int],
+    writers: Sequence[int],
+    occurrences: Sequence[int],
 ) -> MisplacedAppend:
     saw = [
-        next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.walk_to_root(node))
-        for place in places
+        next(
+            at for at, node in enumerate(node_read_by_call) if node >= 0 and place in tree.walk_to_root(node)
+        )
+        for place in occurrences
     ]
     return MisplacedAppend(
         key=key,
-        makers=[int(calls.rows[at]) for at in makers],
+        writers=[int(calls.rows[at]) for at in writers],
         reads=(int(calls.rows[saw[0]]), int(calls.rows[saw[1]])),
-        after=(tree.texts[tree.before[places[0]]], tree.texts[tree.before[places[1]]]),
+        after=(tree.texts[tree.before[occurrences[0]]], tree.texts[tree.before[occurrences[1]]]),
         all_reads=sorted({int(calls.rows[at]) for at in saw}),
-        positions=len(set(places)),
+        positions=len(set(occurrences)),
     )
 
 
@@ -287,22 +291,26 @@ class _PrefixTree:
             yield node
 
     def list_possible_writer_assignments(
-        self, places: Sequence[int], makers: Sequence[int], calls: _KvOperations, nodes: Sequence[int]
+        self,
+        occurrences: Sequence[int],
+        writers: Sequence[int],
+        calls: _KvOperations,
+        node_read_by_call: Sequence[int],
     ) -> list[list[tuple[int, int]]]:
         """For a string that was written several times, list the ways to match its writes to its occurrences.
 
         For example, if "x" was appended twice and "xyx" was read, either append may have added the first "x".
 
-        `places` are the occurrences: the tree nodes that end with the string. `makers` are the indices in
-        `calls` of the string's puts and appends. `nodes` has the tree node that each call read, or -1. Each
-        way is a list of (write, node) pairs. Ways that contradict real time are left out, unless all do.
+        `occurrences` are the tree nodes that end with the string. `writers` are the indices in `calls` of the
+        string's puts and appends. `node_read_by_call` has the tree node that each call read, or -1. Each way
+        is a list of (write, node) pairs. Ways that contradict real time are left out, unless all do.
         """
         ways = [
-            list(zip(chosen, places, strict=True))
-            for chosen in itertools.permutations(makers, len(places))
+            list(zip(chosen, occurrences, strict=True))
+            for chosen in itertools.permutations(writers, len(occurrences))
             if all(
                 calls.f[maker] == "append" or self.before[place] == self.key
-                for maker, place in zip(chosen, places, strict=True)
+                for maker, place in zip(chosen, occurrences, strict=True)
             )
         ]
         if len(ways) < 2:
@@ -310,12 +318,14 @@ class _PrefixTree:
         # A node was created after every read of an ancestor began, and before every read that includes it
         # ended.
         window = {}
-        for place in places:
+        for place in occurrences:
             older = set(self.walk_to_root(self.before[place]))
-            begin = max((calls.start[at] for at, node in enumerate(nodes) if node in older), default=-1)
+            begin = max(
+                (calls.start[at] for at, node in enumerate(node_read_by_call) if node in older), default=-1
+            )
             end = min(
                 calls.finish[at]
-                for at, node in enumerate(nodes)
+                for at, node in enumerate(node_read_by_call)
                 if node >= 0 and place in self.walk_to_root(node)
             )
             window[place] = begin, end

@@ -121,11 +121,13 @@ def _check_versions_of_all_keys(
     keys, values, horizon = operations.keys, operations.values, operations.horizon
     found = np.zeros(keys, np.int8)
     shown = np.full((keys, 2), -1, np.int32)
-    limit = np.empty(len(order) + 1, np.int64)  # the first finish from here to the end of the key
-    limit[len(order)] = horizon
+    earliest_later_finish = np.empty(
+        len(order) + 1, np.int64
+    )  # the first finish from here to the end of the key
+    earliest_later_finish[len(order)] = horizon
     for i in range(len(order) - 1, -1, -1):
         last = i + 1 == len(order) or key[order[i + 1]] != key[order[i]]
-        limit[i] = min(finish[order[i]], horizon if last else limit[i + 1])
+        earliest_later_finish[i] = min(finish[order[i]], horizon if last else earliest_later_finish[i + 1])
     crashed = CrashedOperations(
         np.full(values, -1, np.int32), np.full(len(kind), -1, np.int32), np.zeros(values, np.bool_)
     )
@@ -145,7 +147,7 @@ def _check_versions_of_all_keys(
         while end < len(order) and key[order[end]] == k:
             end += 1
         found[k], shown[k, 0], shown[k, 1] = _check_versions_of_key(
-            operations, version, order[first:end], limit[first:end], k, crashed
+            operations, version, order[first:end], earliest_later_finish[first:end], k, crashed
         )
         first = end
     return found, shown
@@ -156,7 +158,7 @@ def _check_versions_of_key(
     operations: RegisterArrays,
     version: Ints,
     order: Ints,
-    limit: Ints,
+    earliest_later_finish: Ints,
     initial: int,
     crashed: CrashedOperations,
 ) -> tuple[int, int, int]:
@@ -191,7 +193,7 @@ def _check_versions_of_key(
             if crashed.by_cas[sought]:
                 return UNDECIDED, -1, -1
             write = crashed.unused[sought]
-            if write < 0 or start[write] > limit[at]:
+            if write < 0 or start[write] > earliest_later_finish[at]:
                 return (NOT_EXPECTED, one, shows) if writes else (NO_WRITE, one, -1)
             crashed.unused[sought] = crashed.later[write]
         if writes:

@@ -92,7 +92,7 @@ def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[n
 
 @njit(cache=True, nogil=True)
 def drop_uncheckable_operations(
-    kind: Bytes, key: Shorts, observed: Ints, written: Ints, keys: int, values: int
+    kind: Bytes, key: Shorts, observed: Ints, written: Ints, key_count: int, value_count: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
     """Remove what `check_zones` cannot handle: failed compare-and-sets, and values written more than once.
 
@@ -100,13 +100,13 @@ def drop_uncheckable_operations(
     keys, which need a further check, and new `kind`, `observed` and `written` columns. In those, each removed
     value is replaced by -1.
     """
-    writers = np.zeros(values, np.int32)
-    writers[:keys] = 1  # the initial values count as written
+    writers = np.zeros(value_count, np.int32)
+    writers[:key_count] = 1  # the initial values count as written
     for i in range(len(kind)):
         if written[i] >= 0:
             # A cas from a value to itself counts as a second write of that value.
             writers[written[i]] += 1 if observed[i] != written[i] else 2
-    part = np.zeros(keys, np.bool_)
+    part = np.zeros(key_count, np.bool_)
     for i in range(len(kind)):
         saw, left = observed[i], written[i]
         several = (saw >= 0 and writers[saw] > 1) or (left >= 0 and writers[left] > 1)
@@ -145,16 +145,20 @@ def check_zones(columns: RegisterOperations) -> tuple[Bytes, Shorts, Ints]:
     return found
 
 
-def extract_contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
+def extract_contradicting_pair(result_code: int, proof_operations: Sequence[int]) -> tuple[int, int]:
     """Return the two operations (earlier, later) at the core of a violation that `check_zones` found.
 
-    `found` is the key's result code, and `shown` has the operations that prove it. `earlier` completed, and
-    `later` then ignored its effect. `earlier` is -1 if `later` would be illegal at any time, like a read of a
-    value that was never written.
+    `result_code` is the key's result code, and `proof_operations` has the operations that prove it. `earlier`
+    completed, and `later` then ignored its effect. `earlier` is -1 if `later` would be illegal at any time,
+    like a read of a value that was never written.
     """
-    if found == CONFLICT:
-        return shown[2], shown[1]
-    return (shown[0], shown[1]) if found in (TWO_SUCCESSORS, ORDER) else (-1, shown[0])
+    if result_code == CONFLICT:
+        return proof_operations[2], proof_operations[1]
+    return (
+        (proof_operations[0], proof_operations[1])
+        if result_code in (TWO_SUCCESSORS, ORDER)
+        else (-1, proof_operations[0])
+    )
 
 
 @njit(cache=True, nogil=True)
@@ -165,8 +169,8 @@ def _check_zones_compiled(
     written: Ints,
     start: Ints,
     finish: Ints,
-    keys: int,
-    values: int,
+    key_count: int,
+    value_count: int,
     horizon: int,
 ) -> tuple[Bytes, Shorts, Ints]:
     """Check that each register is linearizable. This is the compiled body of `check_zones`.
@@ -174,18 +178,18 @@ def _check_zones_compiled(
     The arguments are the fields of `RegisterOperations`. Return each key's result code, the operations that
     prove each key's violation, and each operation's effective finish.
     """
-    found = np.zeros(keys, np.int8)
-    shown = np.full((keys, 4), -1, np.int32)
+    found = np.zeros(key_count, np.int8)
+    shown = np.full((key_count, 4), -1, np.int32)
     count = len(kind)
 
-    writer = np.full(values, -1, np.int32)
+    writer = np.full(value_count, -1, np.int32)
     for i in range(count):
         if written[i] >= 0:
             writer[written[i]] = i
 
     # The crash reduction: ends[i] is where operation i finishes, horizon if it is dropped.
     ends = finish.copy()
-    deadline = np.full(values, horizon, np.int32)  # the first finish of an observer
+    deadline = np.full(value_count, horizon, np.int32)  # the first finish of an observer
     for i in range(count):
         if observed[i] >= 0:
             deadline[observed[i]] = min(deadline[observed[i]], finish[i])
@@ -199,14 +203,14 @@ def _check_zones_compiled(
             j = writer[observed[j]]
 
     # Clusters: the earliest finish and latest start of each value's reads, and the cas that replaced it.
-    early = np.full(values, -1, np.int32)
-    late = np.full(values, -1, np.int32)
-    successor = np.full(values, -1, np.int32)
+    early = np.full(value_count, -1, np.int32)
+    late = np.full(value_count, -1, np.int32)
+    successor = np.full(value_count, -1, np.int32)
     for i in range(count):
         k, value = key[i], observed[i]
         if found[k] != NO_VIOLATION or value < 0 or ends[i] == horizon:
             continue
-        if value >= keys and writer[value] < 0:
+        if value >= key_count and writer[value] < 0:
             found[k] = PHANTOM
             shown[k, 0] = i
         elif kind[i] == CAS:
@@ -221,22 +225,22 @@ def _check_zones_compiled(
                 late[value] = i
 
     # Blocks: from each root along the successors. zone_at[event] is the block whose zone begins there.
-    in_block = np.zeros(values, np.bool_)
-    first_finish = np.full(values, -1, np.int32)  # by root: the operation with f, and the one with s
-    last_start = np.full(values, -1, np.int32)
+    in_block = np.zeros(value_count, np.bool_)
+    first_finish = np.full(value_count, -1, np.int32)  # by root: the operation with f, and the one with s
+    last_start = np.full(value_count, -1, np.int32)
     zone_at = np.full(horizon, -1, np.int32)
-    reach = np.full(keys, -1, np.int32)  # the end of the key's last forward zone, and its block
-    reaching = np.full(keys, -1, np.int32)
-    widest = np.zeros(keys, np.int32)
-    for root in range(values):
+    reach = np.full(key_count, -1, np.int32)  # the end of the key's last forward zone, and its block
+    reaching = np.full(key_count, -1, np.int32)
+    widest = np.zeros(key_count, np.int32)
+    for root in range(value_count):
         writes = writer[root]
-        if root >= keys and (writes < 0 or kind[writes] == CAS or ends[writes] == horizon):
+        if root >= key_count and (writes < 0 or kind[writes] == CAS or ends[writes] == horizon):
             continue
-        k = root if root < keys else key[writes]
+        k = root if root < key_count else key[writes]
         if found[k] != NO_VIOLATION and found[k] != ORDER:
             continue
-        low, low_at = (-1, -1) if root < keys else (ends[writes], writes)
-        high, high_at = (-1, -1) if root < keys else (start[writes], writes)
+        low, low_at = (-1, -1) if root < key_count else (ends[writes], writes)
+        high, high_at = (-1, -1) if root < key_count else (start[writes], writes)
         value, sound = root, True
         while True:
             in_block[value] = True
@@ -287,7 +291,7 @@ def _check_zones_compiled(
         root = zone_at[event]
         if root < 0:
             continue
-        k = root if root < keys else key[writer[root]]
+        k = root if root < key_count else key[writer[root]]
         if found[k] != NO_VIOLATION and found[k] != ORDER and found[k] != CONFLICT:
             continue
         low, high = ends[first_finish[root]], start[last_start[root]]

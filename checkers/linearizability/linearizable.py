@@ -192,18 +192,18 @@ class Linearizable:
         )
 
     def _find_valid_initial_values(
-        self, history: History, columns: RegisterOperations, left: set[int]
+        self, history: History, columns: RegisterOperations, invalid_keys: set[int]
     ) -> dict[int, Any]:
-        """Look, for each key in `left`, for an initial value that makes the key's violation disappear.
+        """Look, for each of `invalid_keys`, for an initial value that makes the key's violation disappear.
 
         Return a map from key to that value. Keys for which no value helps are left out.
         """
         found: dict[int, Any] = {}
-        ways = find_candidate_initial_values(history, columns, left)
-        for values in zip_longest(*ways.values()):
+        candidates = find_candidate_initial_values(history, columns, invalid_keys)
+        for values in zip_longest(*candidates.values()):
             by_key = {
                 key: value
-                for key, value in zip(ways, values, strict=True)
+                for key, value in zip(candidates, values, strict=True)
                 if value is not None and key not in found
             }
             some = self._build_register_columns(history, by_key).select_keys(list(by_key))
@@ -276,10 +276,10 @@ class _LinearizabilityCheck:
                 words = VersionExplainer(self.history, columns, key)
                 return words.build_evidence(int(found[key]), shown[key].tolist())
 
-            def choose_zone_or_version_evidence(by_values: ViolationCandidate) -> Evidence:
-                first = by_values.evidence()
+            def choose_zone_or_version_evidence(zone_violation: ViolationCandidate) -> Evidence:
+                first = zone_violation.evidence()
                 is_mixed = _versioned.may_evidence_contradict_version_numbers(self.history, columns, first)
-                return build_version_evidence(by_values.key) if is_mixed else first
+                return build_version_evidence(zone_violation.key) if is_mixed else first
 
             self.violations = [
                 replace(one, evidence=partial(choose_zone_or_version_evidence, one))
@@ -297,48 +297,49 @@ class _LinearizabilityCheck:
         return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
     def _check_by_zones(
-        self, columns: RegisterOperations, texts: Sequence[str] | None = None
+        self, columns: RegisterOperations, value_strings: Sequence[str] | None = None
     ) -> NDArray[np.bool_]:
         """Check registers with the linear-time algorithm in `_zones`, and record their violations.
 
         Return a mask of the keys without a violation. If the registers were translated from `kv` operations,
-        `texts` has the string for each value id.
+        `value_strings` has the string for each value id.
         """
         from splitbrain.checkers.linearizability import _zones
 
         found, shown, ends = _zones.check_zones(columns)
 
         def build_zone_evidence(key: int) -> Evidence:
-            words = ZoneExplainer(self.history, columns, key, ends, texts, self.checker.writes_last)
+            words = ZoneExplainer(self.history, columns, key, ends, value_strings, self.checker.writes_last)
             return words.build_evidence(int(found[key]), shown[key].tolist())
 
         for key in np.flatnonzero(found).tolist():
             finished, began = _zones.extract_contradicting_pair(int(found[key]), shown[key].tolist())
             event = int(self.history.operations.invoke[columns.row[began]])
-            over = PLAIN if finished < 0 else int(ends[finished])
-            self._record_violation(key, event, partial(build_zone_evidence, key), over)
+            illegal_after = PLAIN if finished < 0 else int(ends[finished])
+            self._record_violation(key, event, partial(build_zone_evidence, key), illegal_after)
         sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
     def _check_kv_key_with_ambiguous_append_order(
-        self, key: int, ways: Sequence[RegisterOperations], texts: Sequence[str]
+        self, key: int, translations: Sequence[RegisterOperations], value_strings: Sequence[str]
     ) -> None:
-        """Check a `kv` key whose operations can be translated to register operations in several `ways`.
+        """Check a `kv` key whose operations have several possible `translations` to register operations.
 
-        Record a violation only if no translation is linearizable. `texts` has the string for each value id.
+        Record a violation only if no translation is linearizable. `value_strings` has the string for each
+        value id.
         """
         from splitbrain.checkers.linearizability import _zones
 
-        results = [_zones.check_zones(way) for way in ways]
+        results = [_zones.check_zones(way) for way in translations]
         if any(found[key] == _zones.NO_VIOLATION for found, _, _ in results):
             return
 
         def build_ambiguous_append_evidence() -> Evidence:
             each = [
-                ZoneExplainer(self.history, way, key, ends, texts).build_evidence(
+                ZoneExplainer(self.history, way, key, ends, value_strings).build_evidence(
                     int(found[key]), shown[key].tolist()
                 )
-                for way, (found, shown, ends) in zip(ways, results, strict=True)
+                for way, (found, shown, ends) in zip(translations, results, strict=True)
             ]
             note = "No other order of the equal appends is linearizable either."
             return msgspec.structs.replace(
@@ -374,11 +375,11 @@ class _LinearizabilityCheck:
             if strings
             else self._check_by_data_type_monitor(model, by_key)
         )
-        objects = []
+        tasks = []
         for key, part in left:
             table = _IntegerEncodedModel(model, history, part, self.checker.memory_limit)
-            objects.append(_SearchTask(key, part, partial(table.build_problem, read_only[part]), table))
-        self._search_remaining_keys(objects)
+            tasks.append(_SearchTask(key, part, partial(table.build_problem, read_only[part]), table))
+        self._search_remaining_keys(tasks)
         return self._build_verdict(len(rows), len(keys))
 
     def _check_by_data_type_monitor(
@@ -420,29 +421,29 @@ class _LinearizabilityCheck:
             )
         for known in found.known:
             self._check_by_zones(known, found.texts)
-        for key, ways in found.choices.items():
-            self._check_kv_key_with_ambiguous_append_order(key, ways, found.texts)
+        for key, translations in found.choices.items():
+            self._check_kv_key_with_ambiguous_append_order(key, translations, found.texts)
         return found.left
 
-    def _search_remaining_keys(self, objects: Sequence[_SearchTask]) -> None:
-        """Run the general linearizability search on each key in `objects`, smallest first.
+    def _search_remaining_keys(self, tasks: Sequence[_SearchTask]) -> None:
+        """Run the general linearizability search on each key in `tasks`, smallest first.
 
         Each search gets a fair share of the remaining time and of the memory.
         """
-        if not objects:
+        if not tasks:
             return
         from splitbrain.checkers.linearizability import _search
 
         _search.precompile_search_functions()
-        workers = min(len(objects), os.cpu_count() or 1)
+        workers = min(len(tasks), os.cpu_count() or 1)
         memory_bytes_max = self.checker.memory_limit // workers
         end = time.monotonic() + self.checker.time_limit
-        objects = sorted(objects, key=lambda one: len(one.rows))
+        tasks = sorted(tasks, key=lambda one: len(one.rows))
 
-        def run_search_task(place: int) -> tuple[SearchProblem, SearchResult]:
-            one = objects[place]
+        def run_search_task(task_index: int) -> tuple[SearchProblem, SearchResult]:
+            one = tasks[task_index]
             now = time.monotonic()
-            deadline = now + min(1.0, workers / (len(objects) - place)) * (end - now)
+            deadline = now + min(1.0, workers / (len(tasks) - task_index)) * (end - now)
             problem = one.problem()
             step = None if one.table is None else one.table.compute_next_state
             try:
@@ -457,11 +458,11 @@ class _LinearizabilityCheck:
             results = [run_search_task(0)]
         else:
             with ThreadPoolExecutor(workers) as pool:
-                results = list(pool.map(run_search_task, range(len(objects))))
-        for one, (problem, result) in zip(objects, results, strict=True):
+                results = list(pool.map(run_search_task, range(len(tasks))))
+        for one, (problem, result) in zip(tasks, results, strict=True):
             self._record_search_result(one, problem, result)
 
-    def _record_search_result(self, one: _SearchTask, problem: SearchProblem, result: SearchResult) -> None:
+    def _record_search_result(self, task: _SearchTask, problem: SearchProblem, result: SearchResult) -> None:
         self.searched += 1
         self.configurations += result.configurations
         if result.verdict == "not linearizable":
@@ -470,36 +471,45 @@ class _LinearizabilityCheck:
             begun = int(problem.start[result.stuck])
             found = _repeated.find_stale_read(problem, result.stuck)
             if found is None:
-                evidence = partial(_build_search_evidence, self.history, one, problem, result.stuck)
-                self._record_violation(one.key, begun, evidence)
+                evidence = partial(_build_search_evidence, self.history, task, problem, result.stuck)
+                self._record_violation(task.key, begun, evidence)
             else:
                 evidence = partial(
-                    _repeated.build_stale_read_evidence, self.history, one.key, one.rows, found, one.initial
+                    _repeated.build_stale_read_evidence,
+                    self.history,
+                    task.key,
+                    task.rows,
+                    found,
+                    task.initial,
                 )
-                self._record_violation(one.key, begun, evidence, int(problem.finish[found.replaced]))
+                self._record_violation(task.key, begun, evidence, int(problem.finish[found.replaced]))
         elif result.verdict != "linearizable":
             why = f"{result.verdict} after {result.configurations} configurations"
             if result.stuck >= 0:
-                text = describe.describe_operation(self.history, int(one.rows[result.stuck]))
+                text = describe.describe_operation(self.history, int(task.rows[result.stuck]))
                 why += f", at completion {result.passed + 1} of {result.completions}: {text}"
-            self.undecided[str(self.history.keys[one.key])] = why
+            self.undecided[str(self.history.keys[task.key])] = why
 
     def _record_violation(
-        self, key: int, event: int, evidence: Callable[[], Evidence], over: int | None = None
+        self,
+        key: int,
+        invocation_index: int,
+        build_evidence: Callable[[], Evidence],
+        illegal_after: int | None = None,
     ) -> None:
         """Record a violation on `key`, unless the last recorded violation is on the same key.
 
-        `evidence` builds the explanation, and is called only if needed.
+        `build_evidence` builds the explanation, and is called only if needed.
 
-        `event` and `over` are indices in the history, which help to choose the violations to report. At
-        `event`, the offending operation was invoked. After `over`, its result was no longer legal. `over` is
-        None if that moment is unknown.
+        `invocation_index` and `illegal_after` are indices in the history, which help to choose the violations
+        to report. At `invocation_index`, the offending operation was invoked. After `illegal_after`, its
+        result was no longer legal. `illegal_after` is None if that moment is unknown.
         """
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
-            self.violations.append(ViolationCandidate(key, event, evidence, over))
+            self.violations.append(ViolationCandidate(key, invocation_index, build_evidence, illegal_after))
 
-    def _build_verdict(self, count: int, keys: int) -> Verdict:
-        scope = f"{count} operations" + (f" on {keys} keys" if keys > 1 else "")
+    def _build_verdict(self, operation_count: int, key_count: int) -> Verdict:
+        scope = f"{operation_count} operations" + (f" on {key_count} keys" if key_count > 1 else "")
         validities: list[Validity] = ["valid"]
         evidence = [
             one.evidence()
@@ -508,14 +518,14 @@ class _LinearizabilityCheck:
         offending = sorted(one.event for one in self.violations if one.event)  # 0 stands for an unknown one
         if self.violations:
             validities.append("invalid")
-            of = f" on {len(self.violations)} of {keys} keys" if keys > 1 else ""
+            of = f" on {len(self.violations)} of {key_count} keys" if key_count > 1 else ""
             shown = f": {evidence[0].summary}" if evidence else "."
             summary = f"Not linearizable{of}{shown}"
         elif self.undecided:
             validities.append("unknown")
             name, why = next(iter(self.undecided.items()))
             summary = (
-                f"Not decided for {len(self.undecided)} of {keys} keys (key {name}: {why}). Shorter "
+                f"Not decided for {len(self.undecided)} of {key_count} keys (key {name}: {why}). Shorter "
                 f"histories per key, fewer clients per key or unique written values make it decidable."
             )
         elif not (self.history.operations.outcome == OK).any():
@@ -531,12 +541,12 @@ class _LinearizabilityCheck:
             summary=summary,
             evidence=evidence,
             details={
-                "operations": count,
-                "keys": keys,
+                "operations": operation_count,
+                "keys": key_count,
                 "keys invalid": len(self.violations),
                 **({"offending operations": offending} if len(offending) > 1 else {}),
                 "keys undecided": self.undecided,
-                "keys by zones": keys - self.searched,
+                "keys by zones": key_count - self.searched,
                 "keys by search": self.searched,
                 "configurations": self.configurations,
                 "failed cas": self.checker.failed_cas,
@@ -550,12 +560,12 @@ def _build_search_tasks(columns: RegisterOperations, keys: NDArray[np.int64]) ->
         return []
     order = np.argsort(columns.key, kind="stable")
     bounds = np.searchsorted(columns.key[order], np.arange(columns.keys + 1))
-    objects = []
+    tasks = []
     for key in keys.tolist():
         which = order[bounds[key] : bounds[key + 1]]
         problem = partial(build_register_problem, columns, which, key)
-        objects.append(_SearchTask(key, columns.row[which], problem, initial=columns.initial.get(key)))
-    return objects
+        tasks.append(_SearchTask(key, columns.row[which], problem, initial=columns.initial.get(key)))
+    return tasks
 
 
 def build_register_problem(columns: RegisterOperations, which: NDArray[Any], key: int) -> SearchProblem:
@@ -618,8 +628,8 @@ class _IntegerEncodedModel:
         unused = np.full(len(kind), -1, np.int64)
         return SearchProblem(kind, self.class_of, unused, self.operations.invoke, finish, 0, self.horizon)
 
-    def compute_next_state(self, state: int, class_: int) -> int:
-        call = self.classes[class_]
+    def compute_next_state(self, state: int, operation_id: int) -> int:
+        call = self.classes[operation_id]
         try:
             after = self.model.step(self.states[state], call)
             if after is IMPOSSIBLE:
@@ -642,20 +652,21 @@ class _IntegerEncodedModel:
 
 
 def _build_search_evidence(
-    history: History, one: _SearchTask, problem: SearchProblem, stuck_at: int
+    history: History, task: _SearchTask, problem: SearchProblem, stuck_operation: int
 ) -> Evidence:
     """Build the evidence for a key that the search found not linearizable, from a small counterexample.
 
-    `one` is the key's search task, and `stuck_at` is the operation of `problem` that could not be linearized.
+    `task` is the key's search task, and `stuck_operation` is the operation of `problem` that could not be
+    linearized.
     """
     from splitbrain.checkers.linearizability._smallest import shrink_counterexample
 
     part = shrink_counterexample(
-        problem, None if one.table is None else one.table.compute_next_state, stuck_at
+        problem, None if task.table is None else task.table.compute_next_state, stuck_operation
     )
-    name = history.keys[one.key]
-    stuck = int(one.rows[part.stuck])
-    involved = [int(row) for row in one.rows[part.operations]]
+    name = history.keys[task.key]
+    stuck = int(task.rows[part.stuck])
+    involved = [int(row) for row in task.rows[part.operations]]
     others = len(involved) - 1
     before = (
         ""
@@ -666,10 +677,12 @@ def _build_search_evidence(
     shown = involved[-OPERATIONS_MAX:]
     since = "" if part.from_start else ", whatever the value was before"
     why = f"{describe.describe_operation(history, stuck)} fits in no order{before}{since}."
-    if one.table is None:
-        drawn = build_register_diagram(history, shown, stuck, from_start=part.from_start, initial=one.initial)
+    if task.table is None:
+        drawn = build_register_diagram(
+            history, shown, stuck, from_start=part.from_start, initial=task.initial
+        )
     else:
-        made = build_diagram(history, one.table.model, shown, why)
+        made = build_diagram(history, task.table.model, shown, why)
         drawn = {} if made is None else {"picture": made}
     return Evidence(
         kind="no-order",

@@ -14,26 +14,26 @@ from splitbrain.harness.history import History
 class VersionDescriber:
     """A formatter of the versions and operations of one history, for the evidence of a verdict.
 
-    An operation is identified by its position in the arrays of `known.registers`. If `known` was computed
-    from a rewritten history, pass the original as `history`, so that the text describes what the clients
-    really did.
+    An operation is identified by its position in the arrays of `versions.registers`. If `versions` was
+    computed from a rewritten history, pass the original as `history`, so that the text describes what the
+    clients really did.
     """
 
-    def __init__(self, known: VersionHistory, history: History | None = None) -> None:
-        self.known = known
-        self.history = history or known.history
+    def __init__(self, versions: VersionHistory, history: History | None = None) -> None:
+        self.versions = versions
+        self.history = history or versions.history
 
     def format_value(self, version: int) -> str:
         """Format the value of a version."""
-        if version < self.known.registers.keys:
+        if version < self.versions.registers.keys:
             return "the initial value"
         return self._format_written_value(version)
 
     def _format_written_value(self, version: int) -> str:
-        columns = self.known.registers
-        history = self.known.history
+        columns = self.versions.registers
+        history = self.versions.history
         operations = history.operations
-        writer = int(self.known.writer[version])
+        writer = int(self.versions.writer[version])
         if writer < 0:  # the value has no writer, or several
             reads = np.flatnonzero(columns.observed == version)
             if not len(reads):
@@ -45,10 +45,10 @@ class VersionDescriber:
         return describe.format_value_shortened(written[1] if columns.observed[writer] >= 0 else written)
 
     def describe_operation(self, operation: int) -> str:
-        return describe.describe_operation(self.history, int(self.known.registers.row[operation]))
+        return describe.describe_operation(self.history, int(self.versions.registers.row[operation]))
 
     def get_key(self, version: int) -> int | str | None:
-        return self.history.keys[int(self.known.key[version])]
+        return self.history.keys[int(self.versions.key[version])]
 
     def format_key_suffix(self, version: int) -> str:
         """Return " on key x" for the version's key, or "" if it has none."""
@@ -57,19 +57,23 @@ class VersionDescriber:
 
     def get_invocation_index(self, operation: int) -> int:
         """Return the index in the history of the operation's invocation."""
-        return int(self.history.operations.invoke[self.known.registers.row[operation]])
+        return int(self.history.operations.invoke[self.versions.registers.row[operation]])
 
-    def add_writers_of_values_read(self, operations: list[int], accused: int) -> list[int]:
+    def list_with_observed_writes(self, operations: list[int], offending_operation: int) -> list[int]:
         """Return `operations` plus the writes whose values they read, to give the evidence some context.
 
-        `accused` is the offending operation. No write is added for it.
+        The write that `offending_operation` read is not added.
         """
-        observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
+        observed = [
+            int(self.versions.registers.observed[one])
+            for one in operations
+            if one not in (-1, offending_operation)
+        ]
         return [*operations, *(self.get_writer(version) for version in observed if version >= 0)]
 
     def list_event_indices(self, operations: list[int]) -> list[int]:
         """Return the sorted event indices of these operations."""
-        rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
+        rows = [int(self.versions.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
         return describe.list_event_indices(self.history, rows)
 
     def describe_operations(self, operations: list[int]) -> list[str]:
@@ -81,25 +85,25 @@ class VersionDescriber:
 
         Return -1 for an initial version.
         """
-        columns = self.known.registers
-        at = np.flatnonzero(columns.finish == self.known.by[version])
+        columns = self.versions.registers
+        at = np.flatnonzero(columns.finish == self.versions.by[version])
         return int(at[0]) if len(at) else -1
 
     def get_writer(self, version: int) -> int:
-        return int(self.known.writer[version])
+        return int(self.versions.writer[version])
 
     def explain_version_order(self, earlier: int, later: int) -> tuple[str, list[int]]:
         """Return an explanation of why `earlier` is older than `later`, and the operations that prove it."""
-        known = self.known
-        numbers = int(known.number[earlier]), int(known.number[later])
-        if earlier < known.registers.keys:
+        versions = self.versions
+        numbers = int(versions.number[earlier]), int(versions.number[later])
+        if earlier < versions.registers.keys:
             return "the initial value is the oldest", [self.get_writer(later)]
         writer = self.get_writer(later)
-        if writer >= 0 and known.registers.observed[writer] == earlier:
+        if writer >= 0 and versions.registers.observed[writer] == earlier:
             return f"{self.format_value(later)} replaced it by a cas: {self.describe_operation(writer)}", [
                 writer
             ]
-        if known.by[earlier] < known.since[later]:
+        if versions.by[earlier] < versions.since[later]:
             witness = self.find_first_operation_proving_version(earlier)
             shown = [self.get_writer(earlier), witness, writer]
             text = (
@@ -118,23 +122,26 @@ class VersionDescriber:
             writer,
         ]
 
-    def explain_version_number_conflict(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
+    def explain_version_number_conflict(
+        self, version: int, operation: int, other_operation: int
+    ) -> tuple[str, list[int]]:
         """Describe two operations whose reported version numbers conflict. Return the text and the
         operations."""
-        known, columns = self.known, self.known.registers
-        if version in (columns.written[other], columns.observed[other]):
+        versions, columns = self.versions, self.versions.registers
+        if version in (columns.written[other_operation], columns.observed[other_operation]):
             text = (
-                f"the system gave {self.format_value(version)} two versions, {known.number_of_row[one]} and "
-                f"{known.number_of_row[other]}: {self.describe_operation(one)}, "
-                f"and {self.describe_operation(other)}"
+                f"the system gave {self.format_value(version)} two versions, "
+                f"{versions.number_of_row[operation]} and "
+                f"{versions.number_of_row[other_operation]}: {self.describe_operation(operation)}, "
+                f"and {self.describe_operation(other_operation)}"
             )
         else:
             text = (
-                f"the system gave two values one version, {known.number[version]}: "
-                f"{self.describe_operation(one)}, and "
-                f"{self.describe_operation(other)}"
+                f"the system gave two values one version, {versions.number[version]}: "
+                f"{self.describe_operation(operation)}, and "
+                f"{self.describe_operation(other_operation)}"
             )
-        return text, [one, other]
+        return text, [operation, other_operation]
 
     def explain_cycle(
         self, cycle: list[tuple[int, int]], explain_edge: Callable[[int, int], tuple[str, list[int]]]

@@ -40,13 +40,13 @@ class Graph:
         self.vertices = versions
         self._parts: list[tuple[Column, Column, Column]] = []
 
-    def add_edges(self, source: Column, target: Column, label: Column, vertices: int) -> None:
+    def add_edges(self, source: Column, target: Column, label: Column, vertex_count: int) -> None:
         """Add an edge from `source[i]` to `target[i]` with the label `label[i]`, for each i.
 
-        `vertices` is the graph's total number of vertices, including any that these edges introduce.
+        `vertex_count` is the graph's total number of vertices, including any that these edges introduce.
         """
         self._parts.append((source, target, label))
-        self.vertices = max(self.vertices, vertices)
+        self.vertices = max(self.vertices, vertex_count)
 
     def copy(self) -> Graph:
         other = Graph(self.versions)
@@ -75,27 +75,29 @@ class Graph:
         return shortest
 
 
-def build_version_order_graph(known: VersionHistory) -> Graph:
+def build_version_order_graph(versions: VersionHistory) -> Graph:
     """Build the graph of the constraints that follow from real time, compare-and-sets and version numbers."""
-    columns = known.registers
+    columns = versions.registers
     graph = Graph(columns.values)
     every = np.arange(columns.values)
-    usable = ~known.repeated[known.key]
-    begun = every[usable & (known.writer >= 0)]
-    there = every[usable & (known.by < known.horizon) & ((known.writer >= 0) | (every < columns.keys))]
+    usable = ~versions.repeated[versions.key]
+    begun = every[usable & (versions.writer >= 0)]
+    there = every[
+        usable & (versions.by < versions.horizon) & ((versions.writer >= 0) | (every < columns.keys))
+    ]
     version = np.concatenate([begun, there])
-    at = np.concatenate([known.since[begun], known.by[there]])
+    at = np.concatenate([versions.since[begun], versions.by[there]])
     ends = np.arange(len(version)) >= len(begun)
-    order = np.lexsort((at, known.key[version]))
+    order = np.lexsort((at, versions.key[version]))
     graph.add_edges(
-        *build_real_time_edges(known.key[version][order], version[order], ends[order], graph.vertices)
+        *build_real_time_edges(versions.key[version][order], version[order], ends[order], graph.vertices)
     )
 
-    made = np.flatnonzero((columns.written >= 0) & (columns.observed >= 0) & ~known.repeated[columns.key])
-    numbered = every[usable & (known.number >= 0)]
-    numbered = numbered[np.lexsort((known.number[numbered], known.key[numbered]))]
+    made = np.flatnonzero((columns.written >= 0) & (columns.observed >= 0) & ~versions.repeated[columns.key])
+    numbered = every[usable & (versions.number >= 0)]
+    numbered = numbered[np.lexsort((versions.number[numbered], versions.key[numbered]))]
     before, after = numbered[:-1], numbered[1:]
-    rises = (known.key[before] == known.key[after]) & (known.number[before] < known.number[after])
+    rises = (versions.key[before] == versions.key[after]) & (versions.number[before] < versions.number[after])
     source = np.concatenate([columns.observed[made], before[rises]])
     target = np.concatenate([columns.written[made], after[rises]])
     graph.add_edges(source, target, np.full(len(source), -1), graph.vertices)
@@ -103,18 +105,18 @@ def build_version_order_graph(known: VersionHistory) -> Graph:
 
 
 def _find_shortest_cycle_through(
-    start: int, after: dict[int, list[tuple[int, int]]]
+    start: int, outgoing_edges: dict[int, list[tuple[int, int]]]
 ) -> list[tuple[int, int]]:
     """Return the shortest cycle through the vertex `start`, or [] if there is none.
 
-    `after` maps each vertex to the (target, label) pairs of its outgoing edges. The cycle is a list of such
-    pairs, whose last target is `start`.
+    `outgoing_edges` maps each vertex to the (target, label) pairs of its outgoing edges. The cycle is a list
+    of such pairs, whose last target is `start`.
     """
     came: dict[int, tuple[int, int]] = {}
     waiting = deque([start])
     while waiting:
         vertex = waiting.popleft()
-        for target, label in after.get(vertex, ()):
+        for target, label in outgoing_edges.get(vertex, ()):
             if target in came:
                 continue
             came[target] = vertex, label
@@ -129,30 +131,32 @@ def _find_shortest_cycle_through(
 
 
 @njit(cache=True, nogil=True)
-def mark_vertices_in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArray[np.bool_]:
+def mark_vertices_in_or_between_cycles(
+    source: Column, target: Column, vertex_count: int
+) -> NDArray[np.bool_]:
     """Return a mask of the vertices that lie on a cycle, or on a path from one cycle to another.
 
     They are the ones that remain after repeatedly removing all sources, and then all sinks.
     """
-    left = np.ones(vertices, np.bool_)
+    left = np.ones(vertex_count, np.bool_)
     for _ in range(2):
-        waiting = np.zeros(vertices, np.int64)
-        begin = np.zeros(vertices + 1, np.int64)
+        waiting = np.zeros(vertex_count, np.int64)
+        begin = np.zeros(vertex_count + 1, np.int64)
         for i in range(len(source)):
             if left[source[i]] and left[target[i]]:
                 begin[source[i] + 1] += 1
                 waiting[target[i]] += 1
-        for vertex in range(vertices):
+        for vertex in range(vertex_count):
             begin[vertex + 1] += begin[vertex]
         fill = begin[:-1].copy()
-        targets = np.empty(begin[vertices], np.int64)
+        targets = np.empty(begin[vertex_count], np.int64)
         for i in range(len(source)):
             if left[source[i]] and left[target[i]]:
                 targets[fill[source[i]]] = target[i]
                 fill[source[i]] += 1
-        free = np.empty(vertices, np.int64)
+        free = np.empty(vertex_count, np.int64)
         count = 0
-        for vertex in range(vertices):
+        for vertex in range(vertex_count):
             if left[vertex] and waiting[vertex] == 0:
                 free[count] = vertex
                 count += 1
@@ -183,13 +187,14 @@ def _append_to_growable_array(array: Column, count: int, value: int) -> Column:
 
 @njit(cache=True, nogil=True)
 def build_real_time_edges(
-    key: Column, version: Column, ends: NDArray[np.bool_], vertices: int
+    key: Column, version: Column, is_interval_end: NDArray[np.bool_], vertex_count: int
 ) -> tuple[Column, Column, Column, int]:
     """Build the edges for the rule: if version A took effect before the write of B began, A is older than B.
 
-    `key`, `version` and `ends` are parallel arrays, sorted by key and time, with two entries per version. The
-    entry where `ends` is false marks the start of the version's write. The other marks the time by which the
-    version had taken effect. `vertices` is the graph's current number of vertices.
+    `key`, `version` and `is_interval_end` are parallel arrays, sorted by key and time, with two entries per
+    version. The entry where `is_interval_end` is false marks the start of the version's write. The other
+    marks the time by which the version had taken effect. `vertex_count` is the graph's current number of
+    vertices.
 
     Return the sources, targets and labels of the edges, and the new number of vertices.
     """
@@ -199,46 +204,53 @@ def build_real_time_edges(
     for i in range(len(key)):
         if i == 0 or key[i] != key[i - 1]:
             moment = -1
-        if ends[i]:
+        if is_interval_end[i]:
             if moment >= 0:
-                source[count], target[count] = moment, vertices
+                source[count], target[count] = moment, vertex_count
                 count += 1
-            moment = vertices
-            vertices += 1
+            moment = vertex_count
+            vertex_count += 1
             source[count], target[count] = version[i], moment
             count += 1
         elif moment >= 0:
             source[count], target[count] = moment, version[i]
             count += 1
-    return source[:count], target[:count], np.full(count, -1, np.int64), vertices
+    return source[:count], target[:count], np.full(count, -1, np.int64), vertex_count
 
 
 @njit(cache=True, nogil=True)
 def build_session_edges(
-    rows: Column, place: Column, push: Column, check: Column, versions: int, vertices: int
+    sorted_operations: Column,
+    session_key_id: Column,
+    imposed_version: Column,
+    constrained_version: Column,
+    version_count: int,
+    vertex_count: int,
 ) -> tuple[Column, Column, Column, int]:
     """Build the edges between versions that one session guarantee, such as read-your-writes, requires.
 
-    The guarantee is given as two versions per operation, `push` and `check`, with -1 for none. If operation i
-    comes before operation j in the same session and on the same key, `check[j]` must not be older than
-    `push[i]`. For read-your-writes, `push` is the version written and `check` is the version read.
+    The guarantee is given as two versions per operation, `imposed_version` and `constrained_version`, with -1
+    for none. If operation i comes before operation j in the same session and on the same key,
+    `constrained_version[j]` must not be older than `imposed_version[i]`. For read-your-writes,
+    `imposed_version` is the version written and `constrained_version` is the version read.
 
-    `place` has an id for each operation's (session, key), and `rows` lists the operations sorted by that id
-    and then by time. `versions` and `vertices` are the graph's numbers of versions and of vertices. Return
-    the sources, targets and labels of the edges, and the new number of vertices.
+    `session_key_id` has an id for each operation's (session, key), and `sorted_operations` lists the
+    operations sorted by that id and then by time. `version_count` and `vertex_count` are the graph's numbers
+    of versions and of vertices. Return the sources, targets and labels of the edges, and the new number of
+    vertices.
     """
     source, target, label = np.empty(64, np.int64), np.empty(64, np.int64), np.empty(64, np.int64)
     count = 0
     where = np.full(
-        versions, -1, np.int64
+        version_count, -1, np.int64
     )  # a version's last position among `pushed`, if it is at this place
-    pushed, moments = np.empty(len(rows), np.int64), np.empty(len(rows), np.int64)
+    pushed, moments = np.empty(len(sorted_operations), np.int64), np.empty(len(sorted_operations), np.int64)
     depth, begin = 0, 0
-    for at in range(len(rows)):
-        i = rows[at]
-        if at == 0 or place[i] != place[rows[at - 1]]:
+    for at in range(len(sorted_operations)):
+        i = sorted_operations[at]
+        if at == 0 or session_key_id[i] != session_key_id[sorted_operations[at - 1]]:
             begin = depth
-        wanted = check[i]
+        wanted = constrained_version[i]
         if wanted >= 0 and depth > begin:
             behind = depth - 1
             if where[wanted] >= begin:
@@ -253,22 +265,22 @@ def build_session_edges(
                 target = _append_to_growable_array(target, count, wanted)
                 label = _append_to_growable_array(label, count, i)
                 count += 1
-        given = push[i]
+        given = imposed_version[i]
         if given < 0 or (depth > begin and pushed[depth - 1] == given):
             continue
         source = _append_to_growable_array(source, count, given)
-        target = _append_to_growable_array(target, count, vertices)
+        target = _append_to_growable_array(target, count, vertex_count)
         label = _append_to_growable_array(label, count, i)
         count += 1
         if depth > begin:
             source = _append_to_growable_array(source, count, moments[depth - 1])
-            target = _append_to_growable_array(target, count, vertices)
+            target = _append_to_growable_array(target, count, vertex_count)
             label = _append_to_growable_array(label, count, i)
             count += 1
-        where[given], pushed[depth], moments[depth] = depth, given, vertices
+        where[given], pushed[depth], moments[depth] = depth, given, vertex_count
         depth += 1
-        vertices += 1
-    return source[:count], target[:count], label[:count], vertices
+        vertex_count += 1
+    return source[:count], target[:count], label[:count], vertex_count
 
 
 class WriteIndex(NamedTuple):
@@ -380,8 +392,8 @@ def build_causal_edges(
 def _extend_clock_along_cas_chain(
     version: int,
     clocks: NDArray[np.int32],
-    kept: Column,
-    complete: NDArray[np.bool_],
+    clock_row: Column,
+    is_clock_complete: NDArray[np.bool_],
     observed: Column,
     writer: Column,
     session: Column,
@@ -390,7 +402,8 @@ def _extend_clock_along_cas_chain(
     """If a compare-and-set wrote `version`, merge the replaced version's vector clock into that of `version`.
 
     The replaced version may itself come from a compare-and-set, so the whole chain is followed. The clock of
-    version v is `clocks[kept[v]]`, and `complete[kept[v]]` records that this update has been done.
+    version v is `clocks[clock_row[v]]`, and `is_clock_complete[clock_row[v]]` records that this update has
+    been done.
 
     `writer` has the operation that wrote each version. For each operation, `observed` has the version that it
     expected, `session` its session, and `position` its place among the writes of that session.
@@ -398,15 +411,15 @@ def _extend_clock_along_cas_chain(
     chain = [version]
     while True:
         source = observed[writer[chain[-1]]] if writer[chain[-1]] >= 0 else -1
-        if source < 0 or complete[kept[source]] or source in chain:
+        if source < 0 or is_clock_complete[clock_row[source]] or source in chain:
             break
         chain.append(source)
     for at in range(len(chain) - 1, -1, -1):
         made = chain[at]
-        complete[kept[made]] = True
+        is_clock_complete[clock_row[made]] = True
         source = observed[writer[made]] if writer[made] >= 0 else -1
         if source >= 0 and writer[source] >= 0:
-            mine, its = clocks[kept[made]], clocks[kept[source]]
+            mine, its = clocks[clock_row[made]], clocks[clock_row[source]]
             for other in range(len(mine)):
                 mine[other] = max(mine[other], its[other])
             author = writer[source]

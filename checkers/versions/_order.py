@@ -57,7 +57,7 @@ def find_version_intervals(
 
 @njit(cache=True, nogil=True)
 def find_overwrites(
-    order: VersionOrder, observed: NDArray[np.int64], numbered: NDArray[np.int64], horizon: int
+    order: VersionOrder, observed: NDArray[np.int64], numbered_versions: NDArray[np.int64], horizon: int
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find when each version was overwritten. Return four arrays, indexed by version:
 
@@ -66,8 +66,8 @@ def find_overwrites(
     - the least version number among the versions that overwrote it;
     - the earliest event at which it may have been overwritten.
 
-    `observed` has the version that each operation read or expected. `numbered` lists the versions that have
-    version numbers, sorted by key and number.
+    `observed` has the version that each operation read or expected. `numbered_versions` lists the versions
+    that have version numbers, sorted by key and number.
     """
     repeated, key, writer, since, by, number = order
     keys, values = len(repeated), len(key)
@@ -124,12 +124,12 @@ def find_overwrites(
                 next_number[source] = number[version]
 
     first, first_at, k = horizon, -1, -1  # a greater number overwrites a smaller one
-    for i in range(len(numbered) - 1, -1, -1):
-        version = numbered[i]
+    for i in range(len(numbered_versions) - 1, -1, -1):
+        version = numbered_versions[i]
         if key[version] != k:
             first, first_at, k = horizon, -1, key[version]
-        elif number[numbered[i + 1]] > number[version]:
-            next_number[version] = min(next_number[version], number[numbered[i + 1]])
+        elif number[numbered_versions[i + 1]] > number[version]:
+            next_number[version] = min(next_number[version], number[numbered_versions[i + 1]])
         if first < over[version]:
             over[version], over_by[version] = first, first_at
         if by[version] < first:

@@ -289,27 +289,27 @@ class RevisionLog:
         )
         return (changes[place] for place in places)
 
-    def may_key_have_been_deleted(self, put: KeyChange, revision: int, witness: Call) -> bool:
+    def may_key_have_been_deleted(self, put: KeyChange, revision: int, observer: Call) -> bool:
         """Return whether the key that `put` wrote may have been deleted again by the time of `revision`.
 
-        Only deletes of unknown outcome count, and only if they began before the operation `witness` ended.
+        Only deletes of unknown outcome count, and only if they began before the operation `observer` ended.
         """
         taken = bisect_right(self._acknowledged, revision) - bisect_right(self._acknowledged, put.revision)
-        return taken < revision - put.revision and self._has_indeterminate_delete(put.key, witness)
+        return taken < revision - put.revision and self._has_indeterminate_delete(put.key, observer)
 
-    def _has_indeterminate_delete(self, key: str, witness: Call) -> bool:
-        return self._first_unknown_delete.get(key, witness.last_index) < witness.last_index
+    def _has_indeterminate_delete(self, key: str, observer: Call) -> bool:
+        return self._first_unknown_delete.get(key, observer.last_index) < observer.last_index
 
-    def _assign_revision(self, write: Write, revision: int, witness: Call) -> None:
+    def _assign_revision(self, write: Write, revision: int, observer: Call) -> None:
         write.revision = revision
         owner = self._owners.setdefault(revision, write)
         if owner is not write:
             text = f"{owner.call} and {write.call} both have revision {revision}"
-            self.anomalies.append(Anomaly("shared revision", text, (owner.call, write.call, witness)))
+            self.anomalies.append(Anomaly("shared revision", text, (owner.call, write.call, observer)))
             return
         for key, value in write.values.items():
             if value is not None or key in write.changed:
-                self._changes[revision, key] = KeyChange(revision, key, value, witness)
+                self._changes[revision, key] = KeyChange(revision, key, value, observer)
 
     def _add_put(self, change: KeyChange) -> None:
         witness, write = change.witness, self._puts.get((change.key, change.value))

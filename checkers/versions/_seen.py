@@ -9,54 +9,56 @@ from splitbrain.checkers.versions._columns import Column, OperationVersionColumn
 from splitbrain.checkers.versions._versions import VersionHistory
 
 
-def build_operation_version_columns(session: Column, known: VersionHistory) -> OperationVersionColumns:
+def build_operation_version_columns(session: Column, versions: VersionHistory) -> OperationVersionColumns:
     """Collect, for each operation, what is known about the versions that it read and wrote.
 
     `session` has each operation's session, numbered from 0, or -1 if it has none.
     """
-    columns, horizon = known.registers, known.horizon
+    columns, horizon = versions.registers, versions.horizon
     observed, written = columns.observed, columns.written
-    repeated = known.repeated[columns.key]
-    number_of_row = known.number_of_row
+    repeated = versions.repeated[columns.key]
+    number_of_row = versions.number_of_row
     # On a key with repeated values, only the reported version numbers order the operations.
     lonely = repeated & (number_of_row < 0)
-    happened = (columns.finish < horizon) | ((written >= 0) & ~repeated & known.happened[written])
+    happened = (columns.finish < horizon) | ((written >= 0) & ~repeated & versions.happened[written])
     part = (session >= 0) & ~lonely & happened
     # What a crashed cas observed is unknown.
     observes = (observed >= 0) & part & (columns.finish < horizon)
     writes = (written >= 0) & part
-    of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), known.number[observed])
-    of_write = np.where(repeated, number_of_row, known.number[written])
-    place = assign_pair_ids(session, columns.key)
+    of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), versions.number[observed])
+    of_write = np.where(repeated, number_of_row, versions.number[written])
+    session_key_id = assign_pair_ids(session, columns.key)
     return OperationVersionColumns(
         session=session,
-        place=place,
-        spot=assign_pair_ids(place, observed),
+        place=session_key_id,
+        spot=assign_pair_ids(session_key_id, observed),
         observes=observes,
         writes=writes,
-        observed_by=np.where(repeated, horizon, known.by[observed]),
-        observed_since=np.where(repeated, -1, known.since[observed]),
+        observed_by=np.where(repeated, horizon, versions.by[observed]),
+        observed_since=np.where(repeated, -1, versions.since[observed]),
         observed_number=of_read,
-        written_by=np.where(repeated, horizon, known.by[written]),
-        written_since=np.where(repeated, -1, known.since[written]),
+        written_by=np.where(repeated, horizon, versions.by[written]),
+        written_since=np.where(repeated, -1, versions.since[written]),
         written_number=of_write,
-        over=np.where(repeated, horizon, known.over[observed]),
-        next_number=np.where(repeated, np.iinfo(np.int64).max, known.next_number[observed]),
+        over=np.where(repeated, horizon, versions.over[observed]),
+        next_number=np.where(repeated, np.iinfo(np.int64).max, versions.next_number[observed]),
     )
 
 
 def find_session_guarantee_violations(
-    seen: OperationVersionColumns, known: VersionHistory, *, one_sequence: bool
+    version_columns: OperationVersionColumns, versions: VersionHistory, *, has_global_versions: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
-    `one_sequence` means that version numbers are comparable across keys. The main result is the first array:
-    for each session guarantee and operation, the earlier operation that is contradicted, or -1.
+    `has_global_versions` means that version numbers are comparable across keys. The main result is the first
+    array: for each session guarantee and operation, the earlier operation that is contradicted, or -1.
     `_session_order.find_pairs_violating_session_guarantees` describes all three arrays.
     """
     from splitbrain.checkers.versions import _session_order
 
-    return _session_order.find_pairs_violating_session_guarantees(known.registers.arrays, seen, one_sequence)
+    return _session_order.find_pairs_violating_session_guarantees(
+        versions.registers.arrays, version_columns, has_global_versions
+    )
 
 
 def assign_pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:

@@ -22,11 +22,12 @@ RYW, MR, MW, WFR, PREFIX = range(5)
 
 @njit(cache=True, nogil=True)
 def find_pairs_violating_session_guarantees(
-    operations: RegisterArrays, seen: OperationVersionColumns, one_sequence: bool
+    operations: RegisterArrays, version_columns: OperationVersionColumns, has_global_versions: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
-    `one_sequence` means that version numbers are comparable across keys. Return (earlier, same, judged):
+    `has_global_versions` means that version numbers are comparable across keys. Return (earlier, same,
+    judged):
 
     - `earlier[g, i]` is the operation that operation i contradicts under session guarantee g, or -1.
     - `same[i]` is the first read of A if the session read A, then B, and then A again in operation i, or -1.
@@ -34,9 +35,9 @@ def find_pairs_violating_session_guarantees(
     """
     start, finish, horizon = operations.start, operations.finish, operations.horizon
     (
-        session, place, spot, observes, writes, observed_by, observed_since, observed_number, written_by,
-        written_since, written_number, over, next_number,
-    ) = seen  # fmt: skip
+        session, session_key_id, spot, observes, writes, observed_by, observed_since, observed_number,
+        written_by, written_since, written_number, over, next_number,
+    ) = version_columns  # fmt: skip
     count = len(session)
     earlier = np.full((5, count), -1, np.int64)
     same = np.full(count, -1, np.int64)
@@ -47,7 +48,7 @@ def find_pairs_violating_session_guarantees(
         opens[start[i]] = i
         if finish[i] < horizon:
             closes[finish[i]] = i
-    places, sessions, spots = place.max() + 1, session.max() + 1, spot.max() + 1
+    places, sessions, spots = session_key_id.max() + 1, session.max() + 1, spot.max() + 1
     # Track the operation whose version began last, and the one whose version has the greatest number. The
     # three rows are for the writes per place, the observations per place, and the observations per session.
     last = np.full((3, max(places, sessions)), -1, np.int64)
@@ -59,7 +60,7 @@ def find_pairs_violating_session_guarantees(
     for event in range(horizon):
         i = opens[event]
         if i >= 0:
-            p = place[i]
+            p = session_key_id[i]
             for guarantee, reads, of in ((RYW, True, 0), (MR, True, 1), (MW, False, 0), (WFR, False, 1)):
                 if not (observes[i] if reads else writes[i]):
                     continue
@@ -87,11 +88,11 @@ def find_pairs_violating_session_guarantees(
                     judged[PREFIX] += 1
                 if at >= 0 and over[i] < observed_since[at]:
                     earlier[PREFIX, i] = at
-                elif one_sequence and most >= 0 and next_number[i] <= observed_number[most]:
+                elif has_global_versions and most >= 0 and next_number[i] <= observed_number[most]:
                     earlier[PREFIX, i] = most
         i = closes[event]
         if i >= 0:
-            p = place[i]
+            p = session_key_id[i]
             if writes[i]:
                 if last[0, p] < 0 or written_since[i] > written_since[last[0, p]]:
                     last[0, p] = i

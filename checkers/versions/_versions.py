@@ -148,26 +148,26 @@ def _collect_version_numbers(
     return number
 
 
-def find_version_number_conflicts(known: VersionHistory) -> list[tuple[int, int, int]]:
+def find_version_number_conflicts(versions: VersionHistory) -> list[tuple[int, int, int]]:
     """Find the conflicts among the version numbers that the system reported.
 
     There is a conflict if one value of a key got two numbers, or if two values of a key got the same number.
     Return each conflict as (version, operation, conflicting operation).
     """
-    columns, numbers = known.registers, known.number_of_row
+    columns, numbers = versions.registers, versions.number_of_row
     version = np.where(columns.written >= 0, columns.written, columns.observed)
-    with_number = np.flatnonzero((numbers >= 0) & ~known.repeated[columns.key] & (version >= columns.keys))
+    with_number = np.flatnonzero((numbers >= 0) & ~versions.repeated[columns.key] & (version >= columns.keys))
     first = np.full(columns.values, -1, np.int64)
     first[version[with_number][::-1]] = with_number[::-1]
-    differ = with_number[numbers[with_number] != known.number[version[with_number]]]
+    differ = with_number[numbers[with_number] != versions.number[version[with_number]]]
     found = [(int(version[at]), int(first[version[at]]), int(at)) for at in differ]
     shown = with_number[
-        np.lexsort((version[with_number], known.number[version[with_number]], columns.key[with_number]))
+        np.lexsort((version[with_number], versions.number[version[with_number]], columns.key[with_number]))
     ]
     one, other = shown[:-1], shown[1:]
     shared = (
         (columns.key[one] == columns.key[other])
-        & (known.number[version[one]] == known.number[version[other]])
+        & (versions.number[version[one]] == versions.number[version[other]])
         & (version[one] != version[other])
     )
     return found + [

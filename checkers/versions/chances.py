@@ -64,14 +64,16 @@ def _find_majority_side(
 
 
 def _find_stale_reads_in_partition(
-    history: History, condition: ClusterCondition, winning: frozenset[str]
+    history: History, condition: ClusterCondition, majority_side: frozenset[str]
 ) -> NDArray[np.int64]:
     operations, time = history.operations, history.time
     begun, ended = time[operations.invoke], time[operations.complete]
     within = (begun >= condition.begin_ns) & (ended <= condition.end_ns) & (operations.outcome == OK)
     rows = np.flatnonzero(within)
     running = condition.list_running_nodes(name for name in history.nodes if name is not None)
-    sides = np.array([0 if name not in running else 1 if name in winning else -1 for name in history.nodes])
+    sides = np.array(
+        [0 if name not in running else 1 if name in majority_side else -1 for name in history.nodes]
+    )
     side = sides[history.node[operations.invoke[rows]]]
     read = np.array([f == "read" for f in history.fs])[operations.f[rows]]
     acknowledged = np.full(len(history.keys), np.iinfo(np.int64).max)

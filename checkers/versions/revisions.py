@@ -173,8 +173,8 @@ def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[
 class _HighestRevisionFinder:
     """An index that finds the highest revision returned before a given operation began."""
 
-    def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
-        ordered = sorted(seen, key=lambda one: one[1].last_index)
+    def __init__(self, observed_revisions: Iterable[tuple[int, Call]]) -> None:
+        ordered = sorted(observed_revisions, key=lambda one: one[1].last_index)
         self._ends = [call.last_index for _, call in ordered]
         self._highest = list(accumulate(ordered, _pick_higher_revision))
 
@@ -191,9 +191,14 @@ def _pick_higher_revision(one: tuple[int, Call], other: tuple[int, Call]) -> tup
     return other if other[0] > one[0] else one
 
 
-def _build_regression_anomaly(kind: str, call: Call, revision: int, witness: Call, floor: int) -> Anomaly:
-    text = f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
-    return Anomaly(kind, text, (witness, call))
+def _build_regression_anomaly(
+    kind: str, call: Call, revision: int, earlier_call: Call, earlier_revision: int
+) -> Anomaly:
+    text = (
+        f"{call} got revision {revision}, "
+        f"but {earlier_call} had got revision {earlier_revision} before it began"
+    )
+    return Anomaly(kind, text, (earlier_call, call))
 
 
 def _check_revision_gaps(log: RevisionLog) -> Iterator[Anomaly]:

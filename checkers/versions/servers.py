@@ -71,19 +71,21 @@ class Servers:
         if not (history.operations.outcome == OK).any():
             return self._build_unknown_verdict("There is nothing to judge: no operation succeeded.")
         try:
-            known = infer_versions(history, initial=self.initial)
+            versions = infer_versions(history, initial=self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
-        life, names = find_server_incarnation_per_operation(known, self.nodes)
+        life, names = find_server_incarnation_per_operation(versions, self.nodes)
         if not len(names):
             return self._build_unknown_verdict(
                 "There is nothing to judge: no operation says which node it talked to."
             )
-        seen = build_operation_version_columns(life, known)
-        earlier, same, judged = find_session_guarantee_violations(seen, known, one_sequence=self.one_sequence)
+        seen = build_operation_version_columns(life, versions)
+        earlier, same, judged = find_session_guarantee_violations(
+            seen, versions, has_global_versions=self.one_sequence
+        )
         back = np.flatnonzero(earlier[_MONOTONIC] >= 0)
         torn = np.flatnonzero((earlier[_PREFIX] >= 0) & (earlier[_MONOTONIC] < 0))
-        finding = _EvidenceBuilder(known, [names[one] for one in life.tolist()])
+        finding = _EvidenceBuilder(versions, [names[one] for one in life.tolist()])
         evidence = [
             *(
                 finding.build_nonmonotonic_read_evidence(at, int(earlier[_MONOTONIC, at]), int(same[at]))
@@ -121,7 +123,7 @@ class Servers:
             evidence=evidence[:EVIDENCE_MAX],
             details=details,
         )
-        return annotate_with_initial_values(verdict, known.found_out)
+        return annotate_with_initial_values(verdict, versions.found_out)
 
     def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
@@ -181,74 +183,82 @@ def find_server_incarnation_per_operation(
 class _EvidenceBuilder:
     """Builds the evidence for violations by servers."""
 
-    def __init__(self, known: VersionHistory, nodes: list[str]) -> None:
-        self.known = known
-        self.words = VersionDescriber(known)
+    def __init__(self, versions: VersionHistory, nodes: list[str]) -> None:
+        self.versions = versions
+        self.describer = VersionDescriber(versions)
         self.nodes = nodes
 
-    def build_nonmonotonic_read_evidence(self, at: int, before: int, same: int) -> Evidence:
-        """Build the evidence that the read `at` returned an older version than the earlier read `before`.
+    def build_nonmonotonic_read_evidence(
+        self, read: int, earlier_read: int, earlier_equal_read: int
+    ) -> Evidence:
+        """Build the evidence that `read` returned an older version than `earlier_read`.
 
-        `same` is a still earlier read that returned the same value as `at`, or -1.
+        `earlier_equal_read` is a still earlier read that returned the same value as `read`, or -1.
         """
-        words, observed = self.words, self.known.registers.observed
-        version = int(observed[at])
-        if same >= 0:
+        describer, observed = self.describer, self.versions.registers.observed
+        version = int(observed[read])
+        if earlier_equal_read >= 0:
             text = (
-                f"{words.describe_operation(same)}, then {words.describe_operation(before)}, "
-                f"and then {words.describe_operation(at)}: whichever value is "
+                f"{describer.describe_operation(earlier_equal_read)}, "
+                f"then {describer.describe_operation(earlier_read)}, "
+                f"and then {describer.describe_operation(read)}: whichever value is "
                 f"the older, the server went back"
             )
-            return self._build_evidence("monotonic-reads", at, text, [same, before, at])
-        why, shown = words.explain_version_order(version, int(observed[before]))
+            return self._build_evidence(
+                "monotonic-reads", read, text, [earlier_equal_read, earlier_read, read]
+            )
+        why, shown = describer.explain_version_order(version, int(observed[earlier_read]))
         text = (
-            f"{words.describe_operation(before)}, "
-            f"and then {words.describe_operation(at)}, which is older: {why}"
+            f"{describer.describe_operation(earlier_read)}, "
+            f"and then {describer.describe_operation(read)}, which is older: {why}"
         )
-        return self._build_evidence("monotonic-reads", at, text, [before, at, *shown])
+        return self._build_evidence("monotonic-reads", read, text, [earlier_read, read, *shown])
 
-    def build_inconsistent_prefix_evidence(self, at: int, before: int) -> Evidence:
+    def build_inconsistent_prefix_evidence(self, read: int, earlier_read: int) -> Evidence:
         """Build the evidence that a server's reads show no consistent prefix of the writes.
 
-        The earlier operation `before` saw a write W. The later read `at` returned a value that had already
-        been overwritten when W happened.
+        `earlier_read` saw a write W. The later `read` returned a value that had already been overwritten when
+        W happened.
         """
-        known, words = self.known, self.words
-        version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])
-        writer = words.get_writer(newer)
-        text = (
-            f"{words.describe_operation(before)}{words.format_key_suffix(newer)}, "
-            f"and then {words.describe_operation(at)}{words.format_key_suffix(version)}; but "
+        versions, describer = self.versions, self.describer
+        version, newer = (
+            int(versions.registers.observed[read]),
+            int(versions.registers.observed[earlier_read]),
         )
-        if known.over[version] < known.since[newer]:
-            successor = int(known.over_by[version])
-            witness = words.find_first_operation_proving_version(successor)
+        writer = describer.get_writer(newer)
+        text = (
+            f"{describer.describe_operation(earlier_read)}{describer.format_key_suffix(newer)}, "
+            f"and then {describer.describe_operation(read)}{describer.format_key_suffix(version)}; but "
+        )
+        if versions.over[version] < versions.since[newer]:
+            successor = int(versions.over_by[version])
+            witness = describer.find_first_operation_proving_version(successor)
             text += (
-                f"{words.format_value(version)} had been overwritten "
-                f"before {words.format_value(newer)} was written: "
-                f"{words.describe_operation(witness)}, and {words.describe_operation(writer)}"
+                f"{describer.format_value(version)} had been overwritten "
+                f"before {describer.format_value(newer)} was written: "
+                f"{describer.describe_operation(witness)}, and {describer.describe_operation(writer)}"
             )
             return self._build_evidence(
-                "prefix", at, text, [before, at, words.get_writer(successor), witness, writer]
+                "prefix", read, text, [earlier_read, read, describer.get_writer(successor), witness, writer]
             )
         text += (
-            f"{words.format_value(version)} was overwritten at "
-            f"version {known.next_number[version]}, and what the "
-            f"server had shown has version {known.number[newer]}"
+            f"{describer.format_value(version)} was overwritten at "
+            f"version {versions.next_number[version]}, and what the "
+            f"server had shown has version {versions.number[newer]}"
         )
-        return self._build_evidence("prefix", at, text, [before, at, writer])
+        return self._build_evidence("prefix", read, text, [earlier_read, read, writer])
 
-    def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
-        words, node = self.words, self.nodes[at]
-        version = int(self.known.registers.observed[at])
-        operations = words.add_writers_of_values_read(operations, at)
+    def _build_evidence(self, kind: str, read: int, description: str, operations: list[int]) -> Evidence:
+        describer, node = self.describer, self.nodes[read]
+        version = int(self.versions.registers.observed[read])
+        operations = describer.list_with_observed_writes(operations, read)
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{node} broke {kind}{words.format_key_suffix(version)}: {description}.",
-            operations=words.list_event_indices(operations),
-            accused=words.get_invocation_index(at),
-            key=words.get_key(version),
-            details={"kind": kind, "node": node, "operations": words.describe_operations(operations)},
+            summary=f"{node} broke {kind}{describer.format_key_suffix(version)}: {description}.",
+            operations=describer.list_event_indices(operations),
+            accused=describer.get_invocation_index(read),
+            key=describer.get_key(version),
+            details={"kind": kind, "node": node, "operations": describer.describe_operations(operations)},
         )
 
 

@@ -99,10 +99,10 @@ class Sessions:
         if not (history.operations.outcome == OK).any():
             return self._build_unknown_verdict("There is nothing to judge: no operation succeeded.")
         try:
-            known = infer_versions(history, self.writes, self.initial)
+            versions = infer_versions(history, self.writes, self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
-        return annotate_with_initial_values(_SessionCheck(self, known).run_checks(), known.found_out)
+        return annotate_with_initial_values(_SessionCheck(self, versions).run_checks(), versions.found_out)
 
     def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
@@ -126,19 +126,21 @@ class _CausalEdges:
 class _SessionCheck:
     """One run of the `Sessions` checker. It collects the violations of each session guarantee."""
 
-    def __init__(self, checker: Sessions, known: VersionHistory) -> None:
+    def __init__(self, checker: Sessions, versions: VersionHistory) -> None:
         self.checker = checker
-        self.known = known
-        self.words = VersionDescriber(known)
-        process = known.history.operations.process[known.registers.row]
+        self.versions = versions
+        self.describer = VersionDescriber(versions)
+        process = versions.history.operations.process[versions.registers.row]
         self.session = np.unique(process, return_inverse=True)[1].astype(np.int64)
-        self.seen = build_operation_version_columns(self.session, known)
+        self.seen = build_operation_version_columns(self.session, versions)
         self.broken: dict[str, int] = {}
         self.evidence: dict[str, list[Evidence]] = {}
         self.doubts: list[str] = []
 
     def run_checks(self) -> Verdict:
-        earlier, same, judged = find_session_guarantee_violations(self.seen, self.known, one_sequence=False)
+        earlier, same, checked_counts = find_session_guarantee_violations(
+            self.seen, self.versions, has_global_versions=False
+        )
         for code, name in enumerate(SINGLE):
             behind = np.flatnonzero(earlier[code] >= 0)
             self.broken[name] = len(behind)
@@ -147,15 +149,18 @@ class _SessionCheck:
                 for at in behind[:EVIDENCE_MAX].tolist()
             ]
         for name in ("pram", "causal"):
-            past = self.causal_constraints.get(name)
-            if past is not None:
-                behind = np.flatnonzero(self.known.is_certainly_older(past.target, past.source))
+            causal_edges = self.causal_constraints.get(name)
+            if causal_edges is not None:
+                behind = np.flatnonzero(
+                    self.versions.is_certainly_older(causal_edges.target, causal_edges.source)
+                )
                 self.broken[name] = len(behind)
                 self.evidence[name] = [
-                    self._build_causal_evidence(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
+                    self._build_causal_evidence(name, causal_edges, at)
+                    for at in behind[:EVIDENCE_MAX].tolist()
                 ]
         self._record_version_order_cycles()
-        counts = [int(judged[code]) for code in (0, 1, 2, 3, -1, -1)]
+        counts = [int(checked_counts[code]) for code in (0, 1, 2, 3, -1, -1)]
         return self._build_verdict(dict(zip(GUARANTEES, counts, strict=True)))
 
     # --- What the guarantees demand together ---------------------------------------------------------------
@@ -165,7 +170,7 @@ class _SessionCheck:
         versions."""
         from splitbrain.checkers.versions._graph import build_version_order_graph
 
-        base_graph = build_version_order_graph(self.known)
+        base_graph = build_version_order_graph(self.versions)
         if cycle := base_graph.find_short_cycle():
             self._record_cycle("version order", cycle)
             return
@@ -180,32 +185,34 @@ class _SessionCheck:
                 "guarantees together", self._build_graph_with_guarantees(base_graph, open_).find_short_cycle()
             )
 
-    def _build_graph_with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
+    def _build_graph_with_guarantees(self, base_graph: Graph, guarantees: Sequence[str]) -> Graph:
         """Return a copy of the graph with the edges that the named guarantees require."""
         from splitbrain.checkers.versions._graph import build_session_edges
 
-        known, columns, seen = self.known, self.known.registers, self.seen
-        usable = ~known.repeated[columns.key]
+        versions, columns, seen = self.versions, self.versions.registers, self.seen
+        usable = ~versions.repeated[columns.key]
         reads = np.where(seen.observes & usable, columns.observed, -1)
         writes = np.where(seen.writes & usable, columns.written, -1)
-        single = set(names) & set(SINGLE)
-        single |= set(SINGLE[:3]) if "pram" in names else set()
-        single |= set(SINGLE) if "causal" in names else set()
+        single = set(guarantees) & set(SINGLE)
+        single |= set(SINGLE[:3]) if "pram" in guarantees else set()
+        single |= set(SINGLE) if "causal" in guarantees else set()
         rows = np.lexsort((columns.start, seen.place))
         graph = base_graph.copy()
-        for name, push, check in (
+        for name, imposed_version, constrained_version in (
             ("read-your-writes", writes, reads),
             ("monotonic-reads", reads, reads),
             ("monotonic-writes", writes, writes),
             ("writes-follow-reads", reads, writes),
         ):
             if name in single:
-                edges = build_session_edges(rows, seen.place, push, check, columns.values, graph.vertices)
+                edges = build_session_edges(
+                    rows, seen.place, imposed_version, constrained_version, columns.values, graph.vertices
+                )
                 graph.add_edges(*edges)
         for name in ("pram", "causal"):
-            if name in names and name in self.causal_constraints:
-                past = self.causal_constraints[name]
-                graph.add_edges(past.source, past.target, past.label, graph.vertices)
+            if name in guarantees and name in self.causal_constraints:
+                causal_edges = self.causal_constraints[name]
+                graph.add_edges(causal_edges.source, causal_edges.target, causal_edges.label, graph.vertices)
         return graph
 
     @cached_property
@@ -217,8 +224,8 @@ class _SessionCheck:
         """
         from splitbrain.checkers.versions._graph import WriteIndex, build_causal_edges
 
-        known, columns, seen = self.known, self.known.registers, self.seen
-        usable = ~known.repeated[columns.key]
+        versions, columns, seen = self.versions, self.versions.registers, self.seen
+        usable = ~versions.repeated[columns.key]
         observes, writes = seen.observes & usable, (columns.written >= 0) & usable
         written = np.where(writes, columns.written, -1)
         shown = np.unique(columns.observed[(columns.observed >= 0) & usable])
@@ -248,7 +255,7 @@ class _SessionCheck:
         operations = columns.arrays._replace(written=written)
         return {
             name: _CausalEdges(
-                *build_causal_edges(operations, observes, known.order, where, name == "causal")
+                *build_causal_edges(operations, observes, versions.order, where, name == "causal")
             )
             for name in ("pram", "causal")
         }
@@ -261,19 +268,24 @@ class _SessionCheck:
         Such a read returned a value that was never written, or whose write began only later. Conflicting
         version numbers are reported here too.
         """
-        known, columns, words = self.known, self.known.registers, self.words
+        versions, columns, describer = self.versions, self.versions.registers, self.describer
         seen = np.flatnonzero((columns.observed >= columns.keys) & (columns.finish < columns.horizon))
         value = columns.observed[seen]
         found = []
-        for at in seen[(known.writer[value] < 0) | (columns.finish[seen] < known.since[value])].tolist():
+        for at in seen[
+            (versions.writer[value] < 0) | (columns.finish[seen] < versions.since[value])
+        ].tolist():
             version = int(columns.observed[at])
-            writer = words.get_writer(version)
+            writer = describer.get_writer(version)
             if writer < 0:
-                text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
+                text = (
+                    f"{describer.describe_operation(at)}, "
+                    f"but no client wrote {describer.format_value(version)}"
+                )
             else:
                 text = (
-                    f"{words.describe_operation(at)} before that value was written: "
-                    f"{words.describe_operation(writer)}"
+                    f"{describer.describe_operation(at)} before that value was written: "
+                    f"{describer.describe_operation(writer)}"
                 )
             kind = "read from nowhere" if writer < 0 else "read from the future"
             found.append(self._build_evidence(kind, version, text, [at, writer], at))
@@ -281,123 +293,141 @@ class _SessionCheck:
 
     def _find_version_number_conflicts(self) -> list[Evidence]:
         """Return evidence that one value got two version numbers, or that two values got the same number."""
-        words = self.words
+        describer = self.describer
         return [
             self._build_evidence(
                 "version numbers",
                 version,
-                *words.explain_version_number_conflict(version, *operations),
+                *describer.explain_version_number_conflict(version, *operations),
                 operations[-1],
             )
-            for version, *operations in find_version_number_conflicts(self.known)
+            for version, *operations in find_version_number_conflicts(self.versions)
         ]
 
-    def _build_regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
-        """Build the evidence that two operations of one session violate the session guarantee `name`.
+    def _build_regression_evidence(
+        self, guarantee: str, operation: int, earlier_operation: int, earlier_equal_read: int
+    ) -> Evidence:
+        """Build the evidence that two operations of one session violate `guarantee`.
 
-        Operation `at` read or wrote an older version than the earlier operation `before`. `same` is a still
-        earlier read of the same value as `at`, or -1.
+        `operation` read or wrote an older version than `earlier_operation`. `earlier_equal_read` is a still
+        earlier read of the same value as `operation`, or -1.
         """
-        columns, words = self.known.registers, self.words
-        reads = name in ("read-your-writes", "monotonic-reads")
-        version = int(columns.observed[at] if reads else columns.written[at])
-        if name == "monotonic-reads" and same >= 0:
+        columns, describer = self.versions.registers, self.describer
+        reads = guarantee in ("read-your-writes", "monotonic-reads")
+        version = int(columns.observed[operation] if reads else columns.written[operation])
+        if guarantee == "monotonic-reads" and earlier_equal_read >= 0:
             text = (
-                f"{words.describe_operation(same)}, then {words.describe_operation(before)}, "
-                f"and then {words.describe_operation(at)}: whichever value is "
+                f"{describer.describe_operation(earlier_equal_read)}, "
+                f"then {describer.describe_operation(earlier_operation)}, "
+                f"and then {describer.describe_operation(operation)}: whichever value is "
                 f"the older, the session went back"
             )
-            return self._build_evidence(name, version, text, [same, before, at], before)
-        wrote = name in ("read-your-writes", "monotonic-writes")
-        past = int(columns.written[before] if wrote else columns.observed[before])
-        why, shown = words.explain_version_order(version, past)
+            return self._build_evidence(
+                guarantee,
+                version,
+                text,
+                [earlier_equal_read, earlier_operation, operation],
+                earlier_operation,
+            )
+        wrote = guarantee in ("read-your-writes", "monotonic-writes")
+        previous_version = int(
+            columns.written[earlier_operation] if wrote else columns.observed[earlier_operation]
+        )
+        why, shown = describer.explain_version_order(version, previous_version)
         text = (
-            f"{words.describe_operation(before)}, "
-            f"and then {words.describe_operation(at)}, which is older: {why}"
+            f"{describer.describe_operation(earlier_operation)}, "
+            f"and then {describer.describe_operation(operation)}, which is older: {why}"
         )
-        return self._build_evidence(name, version, text, [before, at, *shown], at)
+        return self._build_evidence(
+            guarantee, version, text, [earlier_operation, operation, *shown], operation
+        )
 
-    def _build_causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
-        """Build the evidence for a violation of PRAM or causal consistency, whichever `name` says.
+    def _build_causal_evidence(self, guarantee: str, causal_edges: _CausalEdges, edge: int) -> Evidence:
+        """Build the evidence for a violation of PRAM or causal consistency, whichever `guarantee` says.
 
-        An operation read or wrote an older version than a write that its session already knew of. `past` has
-        the ordering constraints between versions, and `edge` is the index of the violated one.
+        An operation read or wrote an older version than a write that its session already knew of.
+        `causal_edges` has the ordering constraints between versions, and `edge` is the index of the violated
+        one.
         """
-        words = self.words
-        source, target = int(past.source[edge]), int(past.target[edge])
-        operation, via = int(past.label[edge]), int(past.via[edge])
-        writer = words.get_writer(source)
+        describer = self.describer
+        source, target = int(causal_edges.source[edge]), int(causal_edges.target[edge])
+        operation, via = int(causal_edges.label[edge]), int(causal_edges.via[edge])
+        writer = describer.get_writer(source)
         knew = (
-            f"{words.describe_operation(via)}, which comes after {words.describe_operation(writer)}"
+            f"{describer.describe_operation(via)}, which comes after {describer.describe_operation(writer)}"
             if via >= 0
-            else words.describe_operation(writer)
+            else describer.describe_operation(writer)
         )
-        why, shown = words.explain_version_order(target, source)
-        text = f"{knew}; and then {words.describe_operation(operation)}, which is older: {why}"
-        return self._build_evidence(name, target, text, [writer, via, operation, *shown], operation)
+        why, shown = describer.explain_version_order(target, source)
+        text = f"{knew}; and then {describer.describe_operation(operation)}, which is older: {why}"
+        return self._build_evidence(guarantee, target, text, [writer, via, operation, *shown], operation)
 
-    def _record_cycle(self, name: str, cycle: list[tuple[int, int]]) -> None:
-        """Record a cycle in the order of versions as a violation of the guarantee `name`."""
-        words = self.words
+    def _record_cycle(self, guarantee: str, cycle: list[tuple[int, int]]) -> None:
+        """Record a cycle in the order of versions as a violation of `guarantee`."""
+        describer = self.describer
 
         def explain_constraint(version: int, operation: int) -> tuple[str, list[int]]:
             before = self._find_previous_access(operation, version)
             had = (
-                words.describe_operation(before)
+                describer.describe_operation(before)
                 if before >= 0
-                else f"with {words.format_value(version)} in its past"
+                else f"with {describer.format_value(version)} in its past"
             )
-            return f"{had}, {words.describe_operation(operation)}", [
-                words.get_writer(version),
+            return f"{had}, {describer.describe_operation(operation)}", [
+                describer.get_writer(version),
                 before,
                 operation,
             ]
 
-        text, operations = words.explain_cycle(cycle, explain_constraint)
-        self.broken[name] = 1
+        text, operations = describer.explain_cycle(cycle, explain_constraint)
+        self.broken[guarantee] = 1
         demanding = [operation for _, operation in cycle if operation >= 0]
-        accused = demanding[-1] if demanding else operations[-1]
-        self.evidence[name] = [self._build_evidence(name, cycle[-1][0], text, operations, accused)]
+        offending_operation = demanding[-1] if demanding else operations[-1]
+        self.evidence[guarantee] = [
+            self._build_evidence(guarantee, cycle[-1][0], text, operations, offending_operation)
+        ]
 
     def _find_previous_access(self, operation: int, version: int) -> int:
         """Return the latest operation before `operation`, in the same session, that wrote or observed
         `version`. Return -1 if there is none."""
-        columns = self.known.registers
+        columns = self.versions.registers
         own = (self.session == self.session[operation]) & (columns.start < columns.start[operation])
         found = np.flatnonzero(own & ((columns.observed == version) | (columns.written == version)))
         return int(found[-1]) if len(found) else -1
 
     def _build_evidence(
-        self, kind: str, version: int, description: str, operations: list[int], accused: int
+        self, kind: str, version: int, description: str, operations: list[int], offending_operation: int
     ) -> Evidence:
-        words = self.words
-        operations = words.add_writers_of_values_read(operations, accused)
+        describer = self.describer
+        operations = describer.list_with_observed_writes(operations, offending_operation)
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
-            operations=words.list_event_indices(operations),
-            accused=words.get_invocation_index(accused),
-            key=words.get_key(version),
-            details={"kind": kind, "operations": words.describe_operations(operations)},
+            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
+            operations=describer.list_event_indices(operations),
+            accused=describer.get_invocation_index(offending_operation),
+            key=describer.get_key(version),
+            details={"kind": kind, "operations": describer.describe_operations(operations)},
         )
 
     # --- The verdict ---------------------------------------------------------------------------------------
 
-    def _build_verdict(self, judged: dict[str, int]) -> Verdict:
+    def _build_verdict(self, checked_counts: dict[str, int]) -> Verdict:
         promised = self.checker.promised
         impossible = self._find_impossible_reads()
         kept = [name for name in promised if not self.broken.get(name)]
         always = ("version order", "guarantees together")
         wrong = [name for name in (*always, *promised) if self.broken.get(name)]
         evidence = [*impossible, *(one for name in wrong for one in self.evidence[name])]
-        empty = [name for name in kept if not judged[name]]
+        empty = [name for name in kept if not checked_counts[name]]
         if empty:
             self.doubts.append(f"no session did anything that {', '.join(empty)} speaks of")
-        dark = self._count_unchecked_keys()
-        if dark:
+        unchecked_key_count = self._count_unchecked_keys()
+        if unchecked_key_count:
             self.doubts.append(
-                f"on {dark} of {len(self.known.repeated)} keys a value was written more than once"
-                f"{', or was there at first,' * bool(self.known.registers.initial)} and the system told no "
+                f"on {unchecked_key_count} of {len(self.versions.repeated)} keys a value was written more "
+                "than once"
+                f"{', or was there at first,' * bool(self.versions.registers.initial)} and the system told "
+                "no "
                 f"versions"
             )
         validities: list[Validity] = ["valid"]
@@ -409,7 +439,7 @@ class _SessionCheck:
             summary = f"Not all can be judged: {'; '.join(self.doubts)}."
         else:
             sessions = int(self.session.max()) + 1
-            held = ", ".join(f"{name} ({judged[name]} operations)" for name in kept)
+            held = ", ".join(f"{name} ({checked_counts[name]} operations)" for name in kept)
             summary = (
                 f"In {sessions} sessions: {held}." if held else f"{sessions} sessions, nothing promised."
             )
@@ -425,22 +455,24 @@ class _SessionCheck:
             valid=worst(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
-            details=self._build_verdict_details(judged, len(impossible), dark),
+            details=self._build_verdict_details(checked_counts, len(impossible), unchecked_key_count),
         )
 
     def _count_unchecked_keys(self) -> int:
-        known = self.known
-        ok = known.registers.finish < known.horizon
-        silent = ok & (known.number_of_row < 0) & known.repeated[known.registers.key]
-        return len(np.unique(known.registers.key[silent]))
+        versions = self.versions
+        ok = versions.registers.finish < versions.horizon
+        silent = ok & (versions.number_of_row < 0) & versions.repeated[versions.registers.key]
+        return len(np.unique(versions.registers.key[silent]))
 
-    def _build_verdict_details(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
+    def _build_verdict_details(
+        self, checked_counts: dict[str, int], impossible_read_count: int, unchecked_key_count: int
+    ) -> dict[str, Any]:
         return {
             "promised": list(self.checker.promised),
             "sessions": int(self.session.max()) + 1,
-            "operations judged": judged,
+            "operations judged": checked_counts,
             "violations": self.broken,
-            "impossible reads": impossible,
-            "keys not judged": dark,
+            "impossible reads": impossible_read_count,
+            "keys not judged": unchecked_key_count,
             "writes": self.checker.writes,
         }

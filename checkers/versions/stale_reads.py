@@ -72,34 +72,35 @@ class StaleReads:
         if found.valid == "invalid" and first != dict(found.details.get("initial", ())):
             # Only with stale reads allowed can a late read reveal the initial value.
             found = Linearizable(writes_last=True, initial=first).check(history)
-        had = find_forced_stale_reads(history, self.servers, self.nodes)
+        forced_reads = find_forced_stale_reads(history, self.servers, self.nodes)
         fresh = found.valid == "valid"
         validity: Validity = found.valid
         summary = found.summary
         if not fresh:
-            validity, summary = "allowed", f"{_describe_forced_stale_reads(had)}{found.summary}"
-        elif had.cut and self.seconds is None:
-            validity, summary = "unknown", _explain_absence_of_stale_reads(had)
+            validity, summary = "allowed", f"{_describe_forced_stale_reads(forced_reads)}{found.summary}"
+        elif forced_reads.cut and self.seconds is None:
+            validity, summary = "unknown", _explain_absence_of_stale_reads(forced_reads)
         verdict = msgspec.structs.replace(
             found,
             valid=validity,
             summary=summary,
             models=Models(promised=[MODEL], **{"held" if fresh else "broken": ["linearizable"]}),
-            details=found.details | {"reads that had to be stale": len(had.reads)},
+            details=found.details | {"reads that had to be stale": len(forced_reads.reads)},
         )
         return verdict if fresh else annotate_with_initial_values(verdict, first)
 
 
-def _describe_forced_stale_reads(had: ForcedStaleReads) -> str:
+def _describe_forced_stale_reads(forced_reads: ForcedStaleReads) -> str:
     """Return a sentence with the number of reads that had to be stale, or "" if there were none."""
-    count = len(had.reads)
+    count = len(forced_reads.reads)
     return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""
 
 
-def _explain_absence_of_stale_reads(had: ForcedStaleReads) -> str:
-    if len(had.reads):
+def _explain_absence_of_stale_reads(forced_reads: ForcedStaleReads) -> str:
+    if len(forced_reads.reads):
         return (
-            f"{len(had.reads):,} reads had to be stale, and none was: the servers that were cut off knew "
+            f"{len(forced_reads.reads):,} reads had to be stale, and none was: "
+            "the servers that were cut off knew "
             "what was written on the other side. Was anything cut?"
         )
     return (

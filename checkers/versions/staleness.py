@@ -57,29 +57,29 @@ class Staleness:
 
     def check(self, history: History) -> Verdict:
         try:
-            known = infer_versions(history, initial=self.initial)
+            versions = infer_versions(history, initial=self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
-        measured = _ReadStaleness.from_versions(known)
-        if not len(measured.read):
+        staleness = _ReadStaleness.from_versions(versions)
+        if not len(staleness.read):
             return self._build_unknown_verdict(
                 "There is nothing to measure: no read succeeded on a key of unique values."
             )
-        wrong = np.zeros(len(measured.read), np.bool_)
+        wrong = np.zeros(len(staleness.read), np.bool_)
         if self.seconds is not None:
-            wrong |= measured.seconds_least > self.seconds
+            wrong |= staleness.seconds_least > self.seconds
         if self.versions is not None:
-            wrong |= measured.versions_least > self.versions
-        worst_first = np.argsort(-measured.seconds_least, kind="stable")
-        stale = int((measured.seconds_least > 0).sum())
-        figures = compute_quantiles(measured.seconds_least)
+            wrong |= staleness.versions_least > self.versions
+        worst_first = np.argsort(-staleness.seconds_least, kind="stable")
+        stale = int((staleness.seconds_least > 0).sum())
+        figures = compute_quantiles(staleness.seconds_least)
         summary = (
-            f"{stale} of {len(measured.read)} reads were certainly stale: {figures['0.5']:.3g} s median "
-            f"over all reads, at worst {figures['1.0']:.3g} s and {measured.versions_least.max()} "
+            f"{stale} of {len(staleness.read)} reads were certainly stale: {figures['0.5']:.3g} s median "
+            f"over all reads, at worst {figures['1.0']:.3g} s and {staleness.versions_least.max()} "
             f"versions{self._describe_bounds()}."
         )
         evidence = [
-            _build_stale_read_evidence(known, measured, at)
+            _build_stale_read_evidence(versions, staleness, at)
             for at in worst_first[wrong[worst_first]][:EVIDENCE_MAX].tolist()
         ]
         if evidence:
@@ -92,9 +92,9 @@ class Staleness:
             valid="invalid" if evidence else "valid",
             summary=summary,
             evidence=evidence,
-            details=self._build_verdict_details(known, measured, int(wrong.sum())),
+            details=self._build_verdict_details(versions, staleness, int(wrong.sum())),
         )
-        return annotate_with_initial_values(verdict, known.found_out)
+        return annotate_with_initial_values(verdict, versions.found_out)
 
     def _describe_bounds(self) -> str:
         bounds = [f"{self.seconds:g} s"] if self.seconds is not None else []
@@ -102,26 +102,26 @@ class Staleness:
         return f" (bound: {', '.join(bounds)})" if bounds else ""
 
     def _build_verdict_details(
-        self, known: VersionHistory, measured: _ReadStaleness, wrong: int
+        self, versions: VersionHistory, staleness: _ReadStaleness, violation_count: int
     ) -> dict[str, Any]:
-        perhaps = np.zeros(len(measured.read), np.bool_)
+        perhaps = np.zeros(len(staleness.read), np.bool_)
         if self.seconds is not None:
-            perhaps |= measured.seconds_most > self.seconds
+            perhaps |= staleness.seconds_most > self.seconds
         if self.versions is not None:
-            perhaps |= measured.versions_most > self.versions
+            perhaps |= staleness.versions_most > self.versions
         return {
-            "reads": len(measured.read),
-            "certainly stale": int((measured.seconds_least > 0).sum()),
-            "seconds at least": compute_quantiles(measured.seconds_least),
-            "seconds at most": compute_quantiles(measured.seconds_most),
-            "versions at least": compute_quantiles(measured.versions_least),
-            "versions at most": compute_quantiles(measured.versions_most),
+            "reads": len(staleness.read),
+            "certainly stale": int((staleness.seconds_least > 0).sum()),
+            "seconds at least": compute_quantiles(staleness.seconds_least),
+            "seconds at most": compute_quantiles(staleness.seconds_most),
+            "versions at least": compute_quantiles(staleness.versions_least),
+            "versions at most": compute_quantiles(staleness.versions_most),
             "bound seconds": self.seconds,
             "bound versions": self.versions,
-            "certainly beyond the bound": wrong,
-            "perhaps beyond the bound": int(perhaps.sum()) - wrong,
-            "by node": _summarize_staleness_by_node(known, measured),
-            "keys not judged": int(known.repeated.sum()),
+            "certainly beyond the bound": violation_count,
+            "perhaps beyond the bound": int(perhaps.sum()) - violation_count,
+            "by node": _summarize_staleness_by_node(versions, staleness),
+            "keys not judged": int(versions.repeated.sum()),
         }
 
     def _build_unknown_verdict(self, summary: str) -> Verdict:
@@ -142,65 +142,67 @@ class _ReadStaleness:
     versions_most: NDArray[np.int64]
 
     @staticmethod
-    def from_versions(known: VersionHistory) -> _ReadStaleness:
+    def from_versions(versions: VersionHistory) -> _ReadStaleness:
         from splitbrain.checkers.versions import _order
 
-        columns, horizon = known.registers, known.horizon
+        columns, horizon = versions.registers, versions.horizon
         observed = columns.observed
-        written = (observed < columns.keys) | (known.writer[observed] >= 0)
-        read = np.flatnonzero((columns.kind == READ) & ~known.repeated[columns.key] & written)
+        written = (observed < columns.keys) | (versions.writer[observed] >= 0)
+        read = np.flatnonzero((columns.kind == READ) & ~versions.repeated[columns.key] & written)
         value, start, finish = observed[read], columns.start[read], columns.finish[read]
-        time = np.append(known.history.time, 0) / 1e9
+        time = np.append(versions.history.time, 0) / 1e9
         # Nothing is overwritten before it was written.
-        over, maybe = known.over[value], np.maximum(known.maybe_over[value], known.since[value])
+        over, maybe = versions.over[value], np.maximum(versions.maybe_over[value], versions.since[value])
         least = np.where(over < start, time[start] - time[np.minimum(over, horizon)], 0.0)
         most = np.where(maybe < finish, time[finish] - time[np.minimum(maybe, horizon)], 0.0)
         versions_least, versions_most = _order.count_versions_behind(
-            known.order, value, start, finish, horizon
+            versions.order, value, start, finish, horizon
         )
         return _ReadStaleness(read, least, most, versions_least, versions_most)
 
 
-def _build_stale_read_evidence(known: VersionHistory, measured: _ReadStaleness, at: int) -> Evidence:
-    words, read = VersionDescriber(known), int(measured.read[at])
-    version = int(known.registers.observed[read])
-    successor = int(known.over_by[version])
-    witness = words.find_first_operation_proving_version(successor)
-    seconds, behind = float(measured.seconds_least[at]), int(measured.versions_least[at])
+def _build_stale_read_evidence(
+    versions: VersionHistory, staleness: _ReadStaleness, read_index: int
+) -> Evidence:
+    describer, read = VersionDescriber(versions), int(staleness.read[read_index])
+    version = int(versions.registers.observed[read])
+    successor = int(versions.over_by[version])
+    witness = describer.find_first_operation_proving_version(successor)
+    seconds, behind = float(staleness.seconds_least[read_index]), int(staleness.versions_least[read_index])
     return Evidence(
         kind="stale-read",
         summary=(
-            f"Stale read{words.format_key_suffix(version)}: {words.describe_operation(read)}, "
+            f"Stale read{describer.format_key_suffix(version)}: {describer.describe_operation(read)}, "
             f"at least {seconds:.3f} s and {behind} "
-            f"versions after that was overwritten: {words.describe_operation(witness)}."
+            f"versions after that was overwritten: {describer.describe_operation(witness)}."
         ),
-        operations=words.list_event_indices(
-            [words.get_writer(version), read, words.get_writer(successor), witness]
+        operations=describer.list_event_indices(
+            [describer.get_writer(version), read, describer.get_writer(successor), witness]
         ),
-        accused=words.get_invocation_index(read),
-        key=words.get_key(version),
+        accused=describer.get_invocation_index(read),
+        key=describer.get_key(version),
         details={
             "kind": "stale read",
             "seconds": round(seconds, 6),
             "versions": behind,
-            "operations": words.describe_operations(
-                [words.get_writer(version), read, words.get_writer(successor), witness]
+            "operations": describer.describe_operations(
+                [describer.get_writer(version), read, describer.get_writer(successor), witness]
             ),
         },
     )
 
 
 def _summarize_staleness_by_node(
-    known: VersionHistory, measured: _ReadStaleness
+    versions: VersionHistory, staleness: _ReadStaleness
 ) -> dict[str, dict[str, float]]:
     """Return, per node, the number of reads, the number that were certainly stale, and the worst
     staleness."""
-    node = known.history.node[known.registers.start[measured.read]]
+    node = versions.history.node[versions.registers.start[staleness.read]]
     found: dict[str, dict[str, float]] = {}
     for code in np.unique(node).tolist():
-        name = known.history.nodes[code]
+        name = versions.history.nodes[code]
         if name is not None:
-            seconds = measured.seconds_least[node == code]
+            seconds = staleness.seconds_least[node == code]
             found[name] = {
                 "reads": len(seconds),
                 "certainly stale": int((seconds > 0).sum()),

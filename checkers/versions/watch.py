@@ -85,13 +85,13 @@ class Watch:
 
     def check(self, history: History) -> Verdict:
         try:
-            known = infer_versions(_convert_watches_to_reads(history))
+            versions = infer_versions(_convert_watches_to_reads(history))
         except (NotARegister, _MalformedWatch) as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
-        watches = _WatchColumns.from_history(history, known)
+        watches = _WatchColumns.from_history(history, versions)
         if not (watches.outcome == OK).any():
             return self._build_unknown_verdict("There is nothing to judge: no watch was answered.")
-        check = _WatchCheck(self, history, known, watches)
+        check = _WatchCheck(self, history, versions, watches)
         evidence = [
             *check.check_values_and_indices(),
             *check.check_for_version_regressions(),
@@ -182,7 +182,7 @@ class _WatchColumns:
     """The version that had taken effect by the event `due`, or -1."""
 
     @staticmethod
-    def from_history(history: History, known: VersionHistory) -> _WatchColumns:
+    def from_history(history: History, versions: VersionHistory) -> _WatchColumns:
         operations = history.operations
         row = np.flatnonzero(operations.f == history.fs.index("watch") if "watch" in history.fs else False)
         asked = [history.ops[at].value for at in operations.invoke[row].tolist()]
@@ -194,7 +194,9 @@ class _WatchColumns:
         ]
         index = np.array([one["index"] for one in asked], np.int64)
         shown = np.array([-1 if one is None else one["index"] for one in given], np.int64)
-        due, due_by = _find_versions_that_should_wake_watches(known, row, operations.key[row], index, shown)
+        due, due_by = _find_versions_that_should_wake_watches(
+            versions, row, operations.key[row], index, shown
+        )
         return _WatchColumns(
             row,
             operations.invoke[row],
@@ -209,42 +211,44 @@ class _WatchColumns:
 
 
 def _find_versions_that_should_wake_watches(
-    known: VersionHistory,
+    versions: VersionHistory,
     row: NDArray[np.int64],
     key: NDArray[np.int32],
-    index: NDArray[np.int64],
-    shown: NDArray[np.int64],
+    requested_index: NDArray[np.int64],
+    returned_index: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     """Find, for each blocking query (watch), the version whose write should have made it return.
 
-    Watch i is the operation at `row[i]`. It waited for `key[i]` to change after `index[i]`, and returned the
-    index `shown[i]` (-1 if it did not succeed).
+    Watch i is the operation at `row[i]`. It waited for `key[i]` to change after `requested_index[i]`, and
+    returned the index `returned_index[i]` (-1 if it did not succeed).
 
-    A version counts as a change if its number is above `index[i]`, or if it certainly overwrote the version
-    with that number. The watch should wake at the first such version that takes effect.
+    A version counts as a change if its number is above `requested_index[i]`, or if it certainly overwrote the
+    version with that number. The watch should wake at the first such version that takes effect.
 
     Return two arrays: the event by which that version had taken effect, and the version.
     """
-    columns = known.registers
+    columns = versions.registers
     place = np.searchsorted(columns.row, row)  # meaningful only for watches that returned
-    answered = np.flatnonzero(shown >= 0)
-    at_index = {(int(key[at]), int(shown[at])): int(columns.observed[place[at]]) for at in answered.tolist()}
+    answered = np.flatnonzero(returned_index >= 0)
+    at_index = {
+        (int(key[at]), int(returned_index[at])): int(columns.observed[place[at]]) for at in answered.tolist()
+    }
     numbered: dict[int, tuple[NDArray[np.int64], list[tuple[int, int]]]] = {}
     for k in np.unique(key).tolist():
-        mine = np.flatnonzero((known.key == k) & (known.number > 0) & ~known.repeated[k])
-        mine = mine[np.argsort(known.number[mine], kind="stable")]
+        mine = np.flatnonzero((versions.key == k) & (versions.number > 0) & ~versions.repeated[k])
+        mine = mine[np.argsort(versions.number[mine], kind="stable")]
         # Suffix minima: the first to take effect among each version and all with greater numbers.
-        first: list[tuple[int, int]] = [(known.horizon, -1)]
+        first: list[tuple[int, int]] = [(versions.horizon, -1)]
         for version in mine[::-1].tolist():
-            first.append(min(first[-1], (int(known.by[version]), version)))
-        numbered[k] = known.number[mine], first[::-1]
+            first.append(min(first[-1], (int(versions.by[version]), version)))
+        numbered[k] = versions.number[mine], first[::-1]
     found = []
-    for k, asked in zip(key.tolist(), index.tolist(), strict=True):
+    for k, asked in zip(key.tolist(), requested_index.tolist(), strict=True):
         numbers, first = numbered[k]
         due = first[int(np.searchsorted(numbers, asked, "right"))]
         base = at_index.get((k, asked))
         if base is not None:
-            due = min(due, (int(known.over[base]), int(known.over_by[base])))
+            due = min(due, (int(versions.over[base]), int(versions.over_by[base])))
         found.append(due)
     return np.array([event for event, _ in found], np.int64), np.array([by for _, by in found], np.int64)
 
@@ -253,13 +257,13 @@ class _WatchCheck:
     """One run of the `Watch` checker. It finds violations, and measures how long watches took to wake."""
 
     def __init__(
-        self, checker: Watch, history: History, known: VersionHistory, watches: _WatchColumns
+        self, checker: Watch, history: History, versions: VersionHistory, watches: _WatchColumns
     ) -> None:
         self.checker = checker
         self.history = history
-        self.known = known
+        self.versions = versions
         self.watches = watches
-        self.words = VersionDescriber(known, history)
+        self.describer = VersionDescriber(versions, history)
         self.end_ns = int(history.time[-1])
         self.calm = [
             (one.begin_ns + (int(checker.settle * 1e9) if one.begin_ns else 0), one.end_ns)
@@ -287,33 +291,33 @@ class _WatchCheck:
                 text = f"{self._describe_watch(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
                 yield self._build_evidence("overdue", at, text, [])
 
-    def _build_late_wake_up_evidence(self, at: int, due: int) -> Evidence:
-        watches, words = self.watches, self.words
-        version = int(watches.due_by[at])
-        witness = words.find_first_operation_proving_version(version)
-        began, ended, _ = self._get_watch_times(at)
-        late = (ended - max(began, due)) / 1e9
-        if watches.outcome[at] != OK:
+    def _build_late_wake_up_evidence(self, watch: int, due_ns: int) -> Evidence:
+        watches, describer = self.watches, self.describer
+        version = int(watches.due_by[watch])
+        witness = describer.find_first_operation_proving_version(version)
+        began, ended, _ = self._get_watch_times(watch)
+        late = (ended - max(began, due_ns)) / 1e9
+        if watches.outcome[watch] != OK:
             kind, how = "missed wake-up", f"was not answered in the {late:.3f} s that followed"
-        elif watches.shown[at] <= watches.index[at]:
+        elif watches.shown[watch] <= watches.index[watch]:
             kind, how = "missed wake-up", f"was answered {late:.3f} s later, without that change"
         else:
             kind, how = "late wake-up", f"was answered only {late:.3f} s later"
         text = (
-            f"{self._describe_watch(at)}: the key changed when {words.describe_operation(witness)}, "
+            f"{self._describe_watch(watch)}: the key changed when {describer.describe_operation(witness)}, "
             f"and the watch {how}"
         )
-        return self._build_evidence(kind, at, text, [words.get_writer(version), witness])
+        return self._build_evidence(kind, watch, text, [describer.get_writer(version), witness])
 
-    def _get_watch_times(self, at: int) -> tuple[int, int, int | None]:
+    def _get_watch_times(self, watch: int) -> tuple[int, int, int | None]:
         """Return the times in nanoseconds at which a watch began, ended, and was due to wake (or None)."""
         watches, time = self.watches, self.history.time
-        complete = int(watches.complete[at])
+        complete = int(watches.complete[watch])
         ended = int(time[complete]) if complete >= 0 else self.end_ns
-        due = int(watches.due[at])
+        due = int(watches.due[watch])
         before_end = due < (complete if complete >= 0 else len(self.history))
-        changes = before_end and watches.index[at] > 0
-        return int(time[watches.invoke[at]]), ended, int(time[due]) if changes else None
+        changes = before_end and watches.index[watch] > 0
+        return int(time[watches.invoke[watch]]), ended, int(time[due]) if changes else None
 
     def _measure_longest_healthy_seconds(self, begin: int, end: int) -> float:
         """Return the longest period, in seconds, between `begin` and `end` during which the cluster was
@@ -328,26 +332,26 @@ class _WatchCheck:
         If the checker's option `fresh` is set, a version that is older than a completed write is reported
         too.
         """
-        known, words, columns = self.known, self.words, self.known.registers
+        versions, describer, columns = self.versions, self.describer, self.versions.registers
         if self.checker.fresh:
             life = np.zeros(len(columns.row), np.int64)
         else:
-            life, _ = find_server_incarnation_per_operation(known, self.checker.nodes)
+            life, _ = find_server_incarnation_per_operation(versions, self.checker.nodes)
         earlier, same, _ = find_session_guarantee_violations(
-            build_operation_version_columns(life, known), known, one_sequence=False
+            build_operation_version_columns(life, versions), versions, has_global_versions=False
         )
         for code in (0, 1) if self.checker.fresh else (1,):
             for at in np.flatnonzero(earlier[code] >= 0).tolist():
                 before, again = int(earlier[code, at]), int(same[at]) if code else -1
-                text = f"{words.describe_operation(before)}, and then {words.describe_operation(at)}"
+                text = f"{describer.describe_operation(before)}, and then {describer.describe_operation(at)}"
                 shown = [again, before, at]
                 if again < 0:
                     past = columns.written[before] if code == 0 else columns.observed[before]
-                    why, more = words.explain_version_order(int(columns.observed[at]), int(past))
+                    why, more = describer.explain_version_order(int(columns.observed[at]), int(past))
                     text, shown = f"{text}, which is older: {why}", [*shown, *more]
                 else:
                     text = (
-                        f"{words.describe_operation(again)}, {text}: "
+                        f"{describer.describe_operation(again)}, {text}: "
                         "whichever value is the older, it went back"
                     )
                 yield self._build_version_evidence("back", int(columns.observed[at]), text, shown)
@@ -360,28 +364,30 @@ class _WatchCheck:
         """
         from splitbrain.checkers.versions._graph import build_version_order_graph
 
-        known, columns, words = self.known, self.known.registers, self.words
-        strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
+        versions, columns, describer = self.versions, self.versions.registers, self.describer
+        strange = (columns.observed >= columns.keys) & (versions.writer[columns.observed] < 0)
         for at in np.flatnonzero(strange).tolist():
             version = int(columns.observed[at])
-            text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
+            text = (
+                f"{describer.describe_operation(at)}, but no client wrote {describer.format_value(version)}"
+            )
             yield self._build_version_evidence("read from nowhere", version, text, [at])
-        for version, one, other in find_version_number_conflicts(known):
-            text, shown = words.explain_version_number_conflict(version, one, other)
+        for version, one, other in find_version_number_conflicts(versions):
+            text, shown = describer.explain_version_number_conflict(version, one, other)
             yield self._build_version_evidence("index", version, text, shown)
-        cycle = build_version_order_graph(known).find_short_cycle()
+        cycle = build_version_order_graph(versions).find_short_cycle()
         if cycle:
-            text, shown = words.explain_cycle(cycle, lambda version, label: ("", []))
+            text, shown = describer.explain_cycle(cycle, lambda version, label: ("", []))
             yield self._build_version_evidence("index", cycle[-1][0], text, shown)
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
-    def _describe_watch(self, at: int) -> str:
-        return describe.describe_operation(self.history, int(self.watches.row[at]))
+    def _describe_watch(self, watch: int) -> str:
+        return describe.describe_operation(self.history, int(self.watches.row[watch]))
 
-    def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
-        row = int(self.watches.row[at])
-        rows = [int(self.known.registers.row[one]) for one in operations if one >= 0]
+    def _build_evidence(self, kind: str, watch: int, description: str, operations: list[int]) -> Evidence:
+        row = int(self.watches.row[watch])
+        rows = [int(self.versions.registers.row[one]) for one in operations if one >= 0]
         key = self.history.keys[int(self.history.operations.key[row])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
@@ -395,13 +401,13 @@ class _WatchCheck:
     def _build_version_evidence(
         self, kind: str, version: int, description: str, operations: list[int]
     ) -> Evidence:
-        words = self.words
+        describer = self.describer
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
-            operations=words.list_event_indices(operations),
-            key=words.get_key(version),
-            details={"kind": kind, "operations": words.describe_operations(operations)},
+            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
+            operations=describer.list_event_indices(operations),
+            key=describer.get_key(version),
+            details={"kind": kind, "operations": describer.describe_operations(operations)},
         )
 
     def compute_metrics(self) -> dict[str, Any]:

@@ -44,7 +44,7 @@ class _EarliestStepSelector:
         self.which: Any = None
         self.weight = 0
 
-    def keep_step_if_earliest(self, step: Step, which: Any, weight: int = 1) -> None:
+    def keep_step_if_earliest(self, step: Step, source_id: Any, weight: int = 1) -> None:
         if step is None:
             return
         if isinstance(step, Pending):
@@ -58,9 +58,9 @@ class _EarliestStepSelector:
                 self.weight += weight
                 if self.context.random.random() * self.weight >= weight:
                     return
-                self.step, self.which = step, which
+                self.step, self.which = step, source_id
                 return
-        self.step, self.which, self.weight = step, which, weight
+        self.step, self.which, self.weight = step, source_id, weight
 
 
 class _AnyOfGenerator(msgspec.Struct, frozen=True):

@@ -335,10 +335,10 @@ class History:
         found: list[tuple[int, str]] = []
 
         def record_first_malformed_event(
-            breaches: NDArray[np.bool_], where: NDArray[np.int64], why: str
+            is_malformed: NDArray[np.bool_], positions: NDArray[np.int64], reason: str
         ) -> None:
-            if breaches.any():
-                found.append((int(where[breaches].min()), why))
+            if is_malformed.any():
+                found.append((int(positions[is_malformed].min()), reason))
 
         everything = np.arange(count)
         if index is not None:
@@ -383,6 +383,6 @@ class History:
         )
         if not found:
             return None
-        position, why = min(found)
+        position, reason = min(found)
         op = self.ops[position]
-        return position, f"{why} (index {op.index}, process {op.process}, {op.type} {op.f})"
+        return position, f"{reason} (index {op.index}, process {op.process}, {op.type} {op.f})"

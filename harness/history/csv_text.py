@@ -94,7 +94,7 @@ def _pad_or_trim_row(path: Path, line: int, row: list[str], width: int, is_unfin
     return (row + [""] * width)[:width]
 
 
-def parse_cell(cell: str, place: str) -> Any:
+def parse_cell(cell: str, error_location: str) -> Any:
     """Parse the text of a CSV cell as None, a boolean, a number or a collection. Other text stays a string.
 
     A collection may be written in JSON, EDN or Python syntax. Raises ValueError for a damaged collection, and
@@ -105,28 +105,30 @@ def parse_cell(cell: str, place: str) -> Any:
         return _CONSTANTS[text.lower()]
     number = _NUMBER.fullmatch(text)
     if number:
-        limits.NUMBER.check(len(text), place)
+        limits.NUMBER.check(len(text), error_location)
         if not number[1] and not number[2]:
             return int(text)
         return float(text) if math.isfinite(float(text)) else text  # "12e45678" is a hexadecimal identifier
     if not text.startswith(("[", "(", "{", "#{", '"', *python_text.STARTS)):
         return text
-    return _parse_collection(text, place)
+    return _parse_collection(text, error_location)
 
 
-def _parse_collection(text: str, place: str) -> Any:
+def _parse_collection(text: str, error_location: str) -> Any:
     data = text.encode()
     try:
         json_text.check_limits(Path(), data)
     except limits.LimitExceeded as error:
-        raise limits.LimitExceeded(place, error.limit) from None
+        raise limits.LimitExceeded(error_location, error.limit) from None
     for candidate in (data, python_text.to_json(text)):
         try:
             return msgspec.json.decode(candidate)
         except (msgspec.MsgspecError, RecursionError):
             pass
     try:
-        forms = [form for _, form in edn_text.parse_elements_with_limits(python_text.to_edn(text), place)]
+        forms = [
+            form for _, form in edn_text.parse_elements_with_limits(python_text.to_edn(text), error_location)
+        ]
     except edn.EdnError as error:
         if error.at_end and text[0] != '"':
             raise ValueError(

@@ -244,16 +244,16 @@ class _LineCounter:
         return self._line
 
 
-def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
+def _build_set_or_map(bracket: str, items: list[Any], reject_duplicates: bool) -> Any:
     """Build an EDN set or map from the parsed `items` between its brackets. The opening `bracket` says which.
 
-    Raises ValueError if a key has no value. If `exact` is true, also raises it for a duplicate element or
-    key. Pass `exact=False` if parsing may have made different EDN values equal, such as a symbol and a
-    string.
+    Raises ValueError if a key has no value. If `reject_duplicates` is true, also raises it for a duplicate
+    element or key. Pass `reject_duplicates=False` if parsing may have made different EDN values equal, such
+    as a symbol and a string.
     """
     if bracket == "#{":
         texts = list(map(dumps, items))
-        if exact:
+        if reject_duplicates:
             _refuse_duplicates(texts, "a set has the element")
         return Set(items[at] for at in sorted(range(len(items)), key=texts.__getitem__))
     if len(items) % 2:
@@ -268,15 +268,15 @@ def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
             return found
     except TypeError:
         pass  # a key is a collection
-    if exact:
+    if reject_duplicates:
         _refuse_duplicates(list(map(dumps, keys)), "a map has the key")
     return MapAsPairs(sorted(map(list, zip(keys, values, strict=True)), key=dumps))
 
 
-def _refuse_duplicates(texts: list[str], what: str) -> None:
+def _refuse_duplicates(texts: list[str], error_prefix: str) -> None:
     if len(set(texts)) < len(texts):
         [(twice, _)] = Counter(texts).most_common(1)
-        raise ValueError(f"{what} {twice[:40]} twice")
+        raise ValueError(f"{error_prefix} {twice[:40]} twice")
 
 
 def _add_namespace_to_key(key: Any, namespace: str) -> Any:

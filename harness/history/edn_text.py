@@ -22,19 +22,19 @@ _COMMENT = re.compile(r"\s*(?:#|//|;|\Z)")
 
 
 def parse_elements_with_limits(
-    text: str, place: str, enclosed: bool = False, map_lines: dict[int, int] | None = None
+    text: str, error_location: str, enclosed: bool = False, map_lines: dict[int, int] | None = None
 ) -> Iterator[tuple[int, Any]]:
     """Parse EDN text like `edn.loads`, with the harness's limits on nesting and on the length of numbers.
 
-    `place` names the text in errors, and "{line}" in it is replaced by the line number. Raises EdnError,
-    LimitExceeded.
+    `error_location` names the text in errors, and "{line}" in it is replaced by the line number. Raises
+    EdnError, LimitExceeded.
     """
     depth, digits = limits.NESTING.default, limits.NUMBER.default
     try:
         yield from edn.loads(text, enclosed, depth_max=depth, digits_max=digits, map_lines=map_lines)
     except edn.EdnLimitExceeded as error:
         limit = limits.NESTING if error.what == "depth" else limits.NUMBER
-        raise limits.LimitExceeded(str(error.line).join(place.rsplit("{line}", 1)), limit) from None
+        raise limits.LimitExceeded(str(error.line).join(error_location.rsplit("{line}", 1)), limit) from None
 
 
 def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Records:
@@ -139,12 +139,12 @@ def _split_log_line(line: str) -> tuple[int | str, str, str] | None:
     return int(process) if is_number else process, type_, rest
 
 
-def _parse_function_and_value(text: str, place: str) -> tuple[Any, Any, str | None]:
+def _parse_function_and_value(text: str, error_location: str) -> tuple[Any, Any, str | None]:
     """Parse the end of a Jepsen log line, such as ":read 7", into (function, value, error or None).
 
     Raises ValueError if the text is malformed, and LimitExceeded.
     """
-    forms = (form for _, form in parse_elements_with_limits(text, place))
+    forms = (form for _, form in parse_elements_with_limits(text, error_location))
     missing = object()
     f, value = next(forms, missing), next(forms, missing)
     if value is missing:

@@ -227,7 +227,7 @@ def _assign_process_numbers(table: EventTable) -> None:
                 "info" if one == NEMESIS else was for one, was in zip(process, table.type, strict=True)
             ]
         if None in names.values():
-            _assign_missing_processes(table, alone=not numbers and not named)
+            _assign_missing_processes(table, no_event_has_process=not numbers and not named)
         given = {name: number for number, name in enumerate(named, max(numbers, default=-1) + 1)}
         table.process = [one if isinstance(one, int) else given.get(one, NEMESIS) for one in process]
         if given:
@@ -255,14 +255,14 @@ def _normalize_process(process: Any) -> int | str | None:
     return str(process) if process is not None and process < 0 else process
 
 
-def _assign_missing_processes(table: EventTable, alone: bool) -> None:
+def _assign_missing_processes(table: EventTable, no_event_has_process: bool) -> None:
     """Make up a process number for each operation whose events name no process.
 
     A completion is matched to the open invocation with the same function, key and value. Raises BrokenHistory
     if there is no such invocation, or more than one.
 
-    Pass `alone=False` if some client events in the file do name a process. An event without one then raises
-    BrokenHistory, because the two kinds cannot be mixed.
+    Pass `no_event_has_process=False` if some client events in the file do name a process. An event without
+    one then raises BrokenHistory, because the two kinds cannot be mixed.
     """
     has_invocations = "invoke" in table.type
     open_: dict[tuple[Any, str], list[int]] = {}
@@ -270,7 +270,7 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
     for at, process in enumerate(table.process):
         if process is not None:
             continue
-        if not alone:
+        if not no_event_has_process:
             raise table.make_error_at(
                 at, "an event without a process, where others have one: it cannot be paired"
             )
@@ -372,15 +372,17 @@ def _renumber_crashed_processes(table: EventTable) -> None:
 # --- Functions, keys and values ------------------------------------------------------------------------
 
 
-def _fill_in_functions_and_keys(table: EventTable, invocation: list[int], options: ReadOptions) -> None:
+def _fill_in_functions_and_keys(
+    table: EventTable, invocation_positions: list[int], options: ReadOptions
+) -> None:
     """Fill in each event's missing function or key from the other event of the same operation.
 
     An operation without any function becomes "txn". Functions are also renamed to the synonyms that the model
-    knows, such as "get" to "read". `invocation` has the position of each completion's invocation.
+    knows, such as "get" to "read". `invocation_positions` has the position of each completion's invocation.
     """
     for column in (table.f, table.key):
         if 0 < column.count(None) < len(column):
-            for at, begun in enumerate(invocation):
+            for at, begun in enumerate(invocation_positions):
                 if begun >= 0 and column[at] is None:
                     column[at] = column[begun]
                 elif begun >= 0 and column[begun] is None:
@@ -406,7 +408,7 @@ def _split_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
     return value[0], value[1] if len(value) == 2 else value[1:]
 
 
-def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
+def _has_key_value_pairs(table: EventTable, is_client_event: list[bool]) -> bool:
     """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
     The main sign is that every read is invoked with `[key nil]`. In a register's history, it is enough that
@@ -425,7 +427,7 @@ def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
     is_register = not {"write", "put", "cas"}.isdisjoint(table.f)
     are_tuples = {
         _split_key_value_pair(table.f[at], table.value[at]) is not None
-        for at in compress(range(len(table)), clients)
+        for at in compress(range(len(table)), is_client_event)
         if (
             table.type[at] == "ok" and not is_register if table.f[at] in READS else table.type[at] == "invoke"
         )
@@ -439,16 +441,16 @@ def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
     return True
 
 
-def _split_key_value_pairs(table: EventTable, invocation: list[int]) -> None:
+def _split_key_value_pairs(table: EventTable, invocation_positions: list[int]) -> None:
     """Split each `[key value]` tuple into the event's key and value, in place. Raises BrokenHistory.
 
     It is enough if either the invocation or the completion of an operation has the tuple.
     """
-    failed = {begun for begun, type_ in zip(invocation, table.type, strict=True) if type_ == "fail"}
+    failed = {begun for begun, type_ in zip(invocation_positions, table.type, strict=True) if type_ == "fail"}
     for at, value in enumerate(table.value):
         if table.key[at] is not None or table.process[at] == NEMESIS:
             continue
-        pair, begun = _split_key_value_pair(table.f[at], value), invocation[at]
+        pair, begun = _split_key_value_pair(table.f[at], value), invocation_positions[at]
         if pair is not None and (begun < 0 or table.type[at] == "ok" or table.key[begun] in (None, pair[0])):
             table.key[at], table.value[at] = pair
             if begun >= 0 and table.key[begun] is None:
@@ -468,7 +470,7 @@ def _is_result_without_key(table: EventTable, completion: int, invocation: int) 
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
-def _reclassify_ok_events_returning_false(table: EventTable, invocation: list[int]) -> None:
+def _reclassify_ok_events_returning_false(table: EventTable, invocation_positions: list[int]) -> None:
     """Change `ok` events that returned the boolean `false` to `fail` or `info`, in place.
 
     A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
@@ -479,7 +481,9 @@ def _reclassify_ok_events_returning_false(table: EventTable, invocation: list[in
     changed: Counter[str] = Counter()
     for at, value in enumerate(table.value):
         is_refusal = value is False and table.type[at] == "ok" and table.f[at] in TRIES | AMBIGUOUS_IF_FALSE
-        if is_refusal and (invocation[at] < 0 or table.value[invocation[at]] is not False):
+        if is_refusal and (
+            invocation_positions[at] < 0 or table.value[invocation_positions[at]] is not False
+        ):
             table.type[at] = "fail" if table.f[at] in TRIES else "info"
             changed[table.type[at]] += 1
     if changed["info"]:

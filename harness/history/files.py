@@ -88,10 +88,10 @@ def is_stored_run(file: Path) -> bool:
 class GzipReader(io.RawIOBase):
     """A stream that decompresses gzip data. Reading raises LimitExceeded for a decompression bomb."""
 
-    def __init__(self, packed: IO[bytes], place: object) -> None:
-        self._packed = _CountingReader(packed)
+    def __init__(self, compressed: IO[bytes], error_location: object) -> None:
+        self._packed = _CountingReader(compressed)
         self._content = gzip.GzipFile(fileobj=self._packed, mode="rb")
-        self._place = place
+        self._place = error_location
         self._size = 0
 
     def readable(self) -> bool:

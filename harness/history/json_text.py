@@ -123,7 +123,7 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
 
 
 def _check_wrapper_for_duplicate_fields(
-    path: Path, outline: _JsonStructureIndex, document: Any, depth: int
+    path: Path, structure: _JsonStructureIndex, document: Any, depth: int
 ) -> None:
     """Raise BrokenHistory if a JSON object that wraps the array of records has the same field twice.
 
@@ -132,10 +132,10 @@ def _check_wrapper_for_duplicate_fields(
     level = [document]
     for above in range(1, depth - 1):
         objects = [one for one in level if isinstance(one, dict)]
-        colons = outline.marks[outline.depth == above] == ord(":")
+        colons = structure.marks[structure.depth == above] == ord(":")
         if np.count_nonzero(colons) != sum(map(len, objects)):
             why = "the object around the history has the same field twice: join the two, or rename one"
-            raise BrokenHistory(path, int(outline.locate_objects(above)[0][0]), why)
+            raise BrokenHistory(path, int(structure.locate_objects(above)[0][0]), why)
         if above < depth - 2:
             arrays = [one for one in level if isinstance(one, list)]
             level = [member for one in (*map(dict.values, objects), *arrays) for member in one]

@@ -188,19 +188,19 @@ def _scan_lines(
 
 
 @njit(cache=True, nogil=True)
-def _parse_numeric_field(data: Bytes, at: int, field: int) -> tuple[int, int]:
-    """Parse the number at offset `at`, which is the value of the event field with the code `field`.
+def _parse_numeric_field(data: Bytes, offset: int, field: int) -> tuple[int, int]:
+    """Parse the number at `offset`, which is the value of the event field with the code `field`.
 
     Return the number's end offset (-1 if it is malformed) and its value.
     """
-    if field == _PROCESS and data[at] == _QUOTE:
-        return _match_literal(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
-    if field == _VERSION and data[at] == _N:
-        return _match_literal(data, at, _LITERALS[0], 4), -1
-    end = _find_integer_end(data, at)
+    if field == _PROCESS and data[offset] == _QUOTE:
+        return _match_literal(data, offset, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
+    if field == _VERSION and data[offset] == _N:
+        return _match_literal(data, offset, _LITERALS[0], 4), -1
+    end = _find_integer_end(data, offset)
     if end < 0:
         return -1, 0
-    number = _parse_integer(data, at, end)
+    number = _parse_integer(data, offset, end)
     if number >= 0:
         return end, number
     if field == _PROCESS:
@@ -209,27 +209,27 @@ def _parse_numeric_field(data: Bytes, at: int, field: int) -> tuple[int, int]:
 
 
 @njit(cache=True, nogil=True)
-def _parse_event_type(data: Bytes, at: int) -> tuple[int, int]:
+def _parse_event_type(data: Bytes, offset: int) -> tuple[int, int]:
     """Parse an event's type. Return its end offset (-1 if it is malformed) and its code."""
     for code in range(len(_TYPES)):
-        end = _match_literal(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
+        end = _match_literal(data, offset, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
         if end >= 0:
             return end, code
     return -1, 0
 
 
 @njit(cache=True, nogil=True)
-def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
-    """Parse the JSON value of an event, which starts at offset `at`.
+def _parse_value(data: Bytes, offset: int) -> tuple[int, int, int, int]:
+    """Parse the JSON value of an event, which starts at `offset`.
 
     Return four integers. The first is the offset at which the value ends, or -1 if it is malformed. The other
     three encode the value, as the columns `kind`, `first` and `second` of `columns.Values` do.
     """
-    end = _find_integer_or_null_end(data, at)
+    end = _find_integer_or_null_end(data, offset)
     if end >= 0:
-        return end, PLAIN, _parse_integer(data, at, end), 0
-    if data[at] == _OPEN_LIST:
-        one = _skip_spaces(data, at + 1)
+        return end, PLAIN, _parse_integer(data, offset, end), 0
+    if data[offset] == _OPEN_LIST:
+        one = _skip_spaces(data, offset + 1)
         one_end = _find_integer_or_null_end(data, one)
         two = _skip_byte(data, one_end, _COMMA)
         if two >= 0:
@@ -237,41 +237,45 @@ def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
             end = _skip_byte(data, two_end, _CLOSE_LIST)
             if end >= 0:
                 return end, PAIR, _parse_integer(data, one, one_end), _parse_integer(data, two, two_end)
-    return _find_value_end(data, at), OTHER, NOTHING, 0
+    return _find_value_end(data, offset), OTHER, NOTHING, 0
 
 
 @njit(cache=True, nogil=True)
-def _find_integer_or_null_end(data: Bytes, at: int) -> int:
-    """Return the end offset of the integer or null at `at`, or -1."""
-    return _match_literal(data, at, _LITERALS[0], 4) if data[at] == _N else _find_integer_end(data, at)
+def _find_integer_or_null_end(data: Bytes, offset: int) -> int:
+    """Return the end offset of the integer or null at `offset`, or -1."""
+    return (
+        _match_literal(data, offset, _LITERALS[0], 4)
+        if data[offset] == _N
+        else _find_integer_end(data, offset)
+    )
 
 
 # Every line ends with a newline, which belongs to no token, so the functions below never read past the data.
 
 
 @njit(cache=True, nogil=True)
-def _skip_spaces(data: Bytes, at: int) -> int:
-    while data[at] == _SPACE:
-        at += 1
-    return at
+def _skip_spaces(data: Bytes, offset: int) -> int:
+    while data[offset] == _SPACE:
+        offset += 1
+    return offset
 
 
 @njit(cache=True, nogil=True)
-def _skip_byte(data: Bytes, at: int, byte: int) -> int:
+def _skip_byte(data: Bytes, offset: int, byte: int) -> int:
     """Skip `byte` and the spaces around it. Return the next offset, or -1 if another byte comes first."""
-    if at < 0:
+    if offset < 0:
         return -1
-    at = _skip_spaces(data, at)
-    return _skip_spaces(data, at + 1) if data[at] == byte else -1
+    offset = _skip_spaces(data, offset)
+    return _skip_spaces(data, offset + 1) if data[offset] == byte else -1
 
 
 @njit(cache=True, nogil=True)
-def _match_literal(data: Bytes, at: int, word: Bytes, length: int) -> int:
-    """Return the end offset of `word` if it occurs at `at`, or -1."""
+def _match_literal(data: Bytes, offset: int, word: Bytes, length: int) -> int:
+    """Return the end offset of `word` if it occurs at `offset`, or -1."""
     for i in range(length):
-        if data[at + i] != word[i]:
+        if data[offset + i] != word[i]:
             return -1
-    return at + length
+    return offset + length
 
 
 @njit(cache=True, nogil=True)
@@ -285,19 +289,19 @@ def _look_up_field_code(data: Bytes, start: int, end: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _find_string_end(data: Bytes, at: int) -> int:
-    """Return the offset just after the JSON string that starts at `at`.
+def _find_string_end(data: Bytes, offset: int) -> int:
+    """Return the offset just after the JSON string that starts at `offset`.
 
     Return -1 if there is no string, or if it has an escape or a character that is not printable ASCII.
     """
-    if data[at] != _QUOTE:
+    if data[offset] != _QUOTE:
         return -1
-    at += 1
-    while data[at] != _QUOTE:
-        if data[at] < _SPACE or data[at] >= 127 or data[at] == _BACKSLASH:
+    offset += 1
+    while data[offset] != _QUOTE:
+        if data[offset] < _SPACE or data[offset] >= 127 or data[offset] == _BACKSLASH:
             return -1
-        at += 1
-    return at + 1
+        offset += 1
+    return offset + 1
 
 
 @njit(cache=True, nogil=True)
@@ -306,39 +310,39 @@ def _is_digit(byte: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _find_integer_end(data: Bytes, at: int) -> int:
-    """Return the offset just after the JSON integer that starts at `at`.
+def _find_integer_end(data: Bytes, offset: int) -> int:
+    """Return the offset just after the JSON integer that starts at `offset`.
 
     Return -1 if there is no integer, or if it has more than 18 digits.
     """
-    first = at + 1 if data[at] == _MINUS else at
+    first = offset + 1 if data[offset] == _MINUS else offset
     end = first
     while _is_digit(data[end]):
         end += 1
-    if end == first or end - first > 18 or (data[first] == _ZERO and (end > first + 1 or first > at)):
+    if end == first or end - first > 18 or (data[first] == _ZERO and (end > first + 1 or first > offset)):
         return -1
     return -1 if data[end] == _POINT or data[end] == _EXPONENT or data[end] == _EXPONENT - 32 else end
 
 
 @njit(cache=True, nogil=True)
-def _parse_integer(data: Bytes, at: int, end: int) -> int:
-    if data[at] == _N:
+def _parse_integer(data: Bytes, offset: int, end: int) -> int:
+    if data[offset] == _N:
         return NOTHING
-    negative = data[at] == _MINUS
+    negative = data[offset] == _MINUS
     number = np.int64(0)
-    for i in range(at + negative, end):
+    for i in range(offset + negative, end):
         number = 10 * number + (np.int64(data[i]) - 48)
     return int(-number if negative else number)
 
 
 @njit(cache=True, nogil=True)
-def _find_number_end(data: Bytes, at: int) -> int:
-    """Return the offset just after the JSON number that starts at `at`.
+def _find_number_end(data: Bytes, offset: int) -> int:
+    """Return the offset just after the JSON number that starts at `offset`.
 
     Return -1 if there is no number, if it has an exponent, or if it has more than 18 digits before or after
     the decimal point.
     """
-    first = at + 1 if data[at] == _MINUS else at
+    first = offset + 1 if data[offset] == _MINUS else offset
     end = first
     while _is_digit(data[end]):
         end += 1
@@ -354,60 +358,60 @@ def _find_number_end(data: Bytes, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _find_value_end(data: Bytes, at: int) -> int:
-    """Return the end offset of the JSON value at `at`, or -1 if it is malformed, has escapes or nests too
+def _find_value_end(data: Bytes, offset: int) -> int:
+    """Return the end offset of the JSON value at `offset`, or -1 if it is malformed, has escapes or nests too
     deeply."""
     inside = np.uint64(0)  # one bit per depth: 1 in an object, 0 in an array
     depth = 0
     while True:
         # A value must start here.
-        byte = data[at]
+        byte = data[offset]
         if byte in (_OPEN, _OPEN_LIST):
             if depth == 60:
                 return -1
             inside = (inside << np.uint64(1)) | np.uint64(byte == _OPEN)
             depth += 1
-            at = _skip_spaces(data, at + 1)
-            if data[at] == (_CLOSE if byte == _OPEN else _CLOSE_LIST):
+            offset = _skip_spaces(data, offset + 1)
+            if data[offset] == (_CLOSE if byte == _OPEN else _CLOSE_LIST):
                 inside >>= np.uint64(1)
                 depth -= 1
-                at += 1
+                offset += 1
             elif byte == _OPEN:
-                at = _skip_byte(data, _find_string_end(data, at), _COLON)
-                if at < 0:
+                offset = _skip_byte(data, _find_string_end(data, offset), _COLON)
+                if offset < 0:
                     return -1
                 continue
             else:
                 continue
         elif byte == _QUOTE:
-            at = _find_string_end(data, at)
+            offset = _find_string_end(data, offset)
         elif byte == _MINUS or _is_digit(byte):
-            at = _find_number_end(data, at)
+            offset = _find_number_end(data, offset)
         else:
-            literal = at
-            at = -1
+            literal = offset
+            offset = -1
             for i in range(len(_LITERALS)):
-                at = max(at, _match_literal(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
-        if at < 0:
+                offset = max(offset, _match_literal(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
+        if offset < 0:
             return -1
         # A value has ended.
         while depth > 0:
-            at = _skip_spaces(data, at)
+            offset = _skip_spaces(data, offset)
             in_object = inside & np.uint64(1) == np.uint64(1)
-            if data[at] == _COMMA:
-                at = _skip_spaces(data, at + 1)
+            if data[offset] == _COMMA:
+                offset = _skip_spaces(data, offset + 1)
                 if in_object:
-                    at = _skip_byte(data, _find_string_end(data, at), _COLON)
-                    if at < 0:
+                    offset = _skip_byte(data, _find_string_end(data, offset), _COLON)
+                    if offset < 0:
                         return -1
                 break
-            if data[at] != (_CLOSE if in_object else _CLOSE_LIST):
+            if data[offset] != (_CLOSE if in_object else _CLOSE_LIST):
                 return -1
             inside >>= np.uint64(1)
             depth -= 1
-            at += 1
+            offset += 1
         if depth == 0:
-            return at
+            return offset
 
 
 @njit(cache=True, nogil=True)

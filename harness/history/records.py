@@ -50,9 +50,9 @@ class Records:
     untyped: bool = False
     """All values are the text of CSV cells."""
 
-    def make_error_at(self, at: int, why: str) -> BrokenHistory:
-        """Return a `BrokenHistory` error that points to the line of record number `at`."""
-        return BrokenHistory(self.path, self.lines[at], why)
+    def make_error_at(self, position: int, reason: str) -> BrokenHistory:
+        """Return a `BrokenHistory` error that points to the line of record number `position`."""
+        return BrokenHistory(self.path, self.lines[position], reason)
 
 
 def format_truncated_repr(value: Any) -> str:

@@ -395,24 +395,24 @@ class FieldRoles:
         return warnings + describe_ignored_fields(path, self.unused)
 
     def _check_for_unrecognised_value_field(
-        self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]
+        self, rows_without_values: Mapping[str, list[int]], rows_with_values: Mapping[str, list[int]]
     ) -> None:
         """Raise BrokenHistory if a function such as "write" seems to have its values in an unrecognised
         field.
 
-        Both arguments map a function's name to the positions of its records. `valueless` has the functions
-        for which no value was found in any event, and `valued` has the others.
+        Both arguments map a function's name to the positions of its records. `rows_without_values` has the
+        functions for which no value was found in any event, and `rows_with_values` has the others.
         """
-        valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
-        if not valueless:
+        rows_without_values = {f: rows for f, rows in rows_without_values.items() if f not in _WITHOUT_VALUE}
+        if not rows_without_values:
             return
         unused = set(self.unused) - set(self.find_unassigned_fields(IGNORABLE_FIELDS))
         # A field that also accompanies values, such as a region, is no value itself.
         general = self._find_first_record_with_each_field(
-            (at for rows in valued.values() for at in rows), unused
+            (at for rows in rows_with_values.values() for at in rows), unused
         )
         value_like = set(self.find_unassigned_fields(_SIMILAR_NAMES["value"]))
-        for f, rows in valueless.items():
+        for f, rows in rows_without_values.items():
             role = "result" if self.has_role("start") and f not in ("write", "put", "cas") else "value"
             is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
             found = self._find_first_record_with_each_field(rows, unused)
@@ -435,12 +435,12 @@ class FieldRoles:
                 break
         return found
 
-    def build_ambiguous_field_error(self, at: int, name: Any, role: str) -> BrokenHistory:
+    def build_ambiguous_field_error(self, position: int, name: Any, role: str) -> BrokenHistory:
         """Return an error that asks the user whether the unrecognised field `name` has the given role."""
         shown = format_field_list([name])
         meaning = "outcome" if role in ("ok", "type") else role
         return self.records.make_error_at(
-            at,
+            position,
             f"the unknown field {shown!r} may hold the {meaning}: pass --field={role}={shown} if it does, or "
             f"--ignore-field={shown}",
         )

@@ -67,14 +67,14 @@ class LazyEventList(Sequence[Op]):
         return len(self._start) - 1
 
     @overload
-    def __getitem__(self, place: int) -> Op: ...
+    def __getitem__(self, index: int) -> Op: ...
     @overload
-    def __getitem__(self, place: slice) -> list[Op]: ...
-    def __getitem__(self, place: int | slice) -> Op | list[Op]:
+    def __getitem__(self, index: slice) -> list[Op]: ...
+    def __getitem__(self, index: int | slice) -> Op | list[Op]:
         self._asked += 1
-        if isinstance(place, slice) or self._all is not None or self._asked > _SINGLE_ROWS_MAX:
-            return self._load_all()[place]
-        at = range(len(self))[place]
+        if isinstance(index, slice) or self._all is not None or self._asked > _SINGLE_ROWS_MAX:
+            return self._load_all()[index]
+        at = range(len(self))[index]
         [op] = self._read_range(at, at + 1)
         return op
 

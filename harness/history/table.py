@@ -66,8 +66,8 @@ class EventTable:
         for name in _COLUMNS:
             setattr(self, name, list(map(getattr(self, name).__getitem__, positions)))
 
-    def make_error_at(self, at: int, why: str) -> BrokenHistory:
-        return BrokenHistory(self.path, self.line[at], why)
+    def make_error_at(self, position: int, reason: str) -> BrokenHistory:
+        return BrokenHistory(self.path, self.line[position], reason)
 
     def warn(self, text: str) -> None:
         self.warnings.append(f"{self.path}: {text}")
@@ -133,14 +133,14 @@ def parse_timestamps(
 
 
 def normalize_function_names(
-    column: Sequence[Any], options: ReadOptions, broken: Callable[[int, str], BrokenHistory]
+    column: Sequence[Any], options: ReadOptions, make_error: Callable[[int, str], BrokenHistory]
 ) -> list[Any]:
     """Normalize each function name in the column, such as ":Read" to "read". A missing name becomes None."""
     if not set(map(type, column)) <= {str, type(None)}:
         column = [str(f).lower() if isinstance(f, int) else f for f in column]
         for at, f in enumerate(column):
             if not isinstance(f, str | None):
-                raise broken(at, f"not an event: its function is {format_truncated_repr(f)}, not a name")
+                raise make_error(at, f"not an event: its function is {format_truncated_repr(f)}, not a name")
     names = {f: normalize_function_name(f, options) for f in set(column)}
     return list(map(names.__getitem__, column))
 

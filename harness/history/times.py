@@ -44,18 +44,18 @@ _UNITS = {10**9: "seconds", 10**6: "milliseconds", 10**3: "microseconds", 1: "na
 
 
 def to_nanoseconds(
-    column: Sequence[Any], unit_ns: int | None, broken: Callable[[int, str], BrokenHistory]
+    column: Sequence[Any], unit_ns: int | None, make_error: Callable[[int, str], BrokenHistory]
 ) -> tuple[list[int | None], str | None]:
     """Convert a file's timestamps to non-negative nanoseconds.
 
     `unit_ns` is the unit of numeric times, if known. Return the times, and the name of the unit if it had to
-    be guessed. For an invalid time, raise the error that `broken(position, reason)` builds.
+    be guessed. For an invalid time, raise the error that `make_error(position, reason)` builds.
     """
     times: list[Any] = list(column)
     types = set(map(type, times)) - {type(None)}
     if not types <= {int}:
-        if _parse_timestamps(times, broken) != "a number":
-            return _shift_times_to_start_at_zero(times, broken, shift=True), None
+        if _parse_timestamps(times, make_error) != "a number":
+            return _shift_times_to_start_at_zero(times, make_error, always_shift=True), None
         types = set(map(type, times))
     known = [time for time in times if time is not None]
     if not known:
@@ -69,16 +69,16 @@ def to_nanoseconds(
         assumed = _UNITS[unit_ns]
     if types != {int} or unit_ns not in (None, 1):
         times = [None if time is None else round(time * (unit_ns or 1)) for time in times]
-    return _shift_times_to_start_at_zero(times, broken, shift=False), assumed
+    return _shift_times_to_start_at_zero(times, make_error, always_shift=False), assumed
 
 
-def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
+def _parse_timestamps(times: list[Any], make_error: Callable[[int, str], BrokenHistory]) -> str:
     """Replace each timestamp in `times` by a number, in place. Dates become nanoseconds.
 
     Return a description of the timestamps' format, such as "a number" or "a date with a zone". For an invalid
-    timestamp or a mix of formats, raise the error that `broken(position, reason)` builds.
+    timestamp or a mix of formats, raise the error that `make_error(position, reason)` builds.
     """
-    _reject_ambiguous_decimal_points(times, broken)
+    _reject_ambiguous_decimal_points(times, make_error)
     commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
     has_decimal_comma = not all(map(_THOUSANDS.fullmatch, commas))
     first = None
@@ -94,22 +94,22 @@ def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHisto
             kind, times[at] = _parse_timestamp(time)
         except (ValueError, OverflowError):
             why = "use a number without separators, or a date such as 2026-01-31T12:00:00.5Z"
-            raise broken(
+            raise make_error(
                 at, f"the time {format_truncated_repr(time)} is ambiguous or no time: {why}"
             ) from None
         first = first or kind
         if kind != first:
-            raise broken(
+            raise make_error(
                 at,
                 f"the time {format_truncated_repr(time)} is {kind}, but the first is {first}: use one kind",
             )
     if first and first.startswith("a time of day"):
-        _reject_times_crossing_midnight(times, broken)
+        _reject_times_crossing_midnight(times, make_error)
     return first or "a number"
 
 
 def _reject_times_crossing_midnight(
-    times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]
+    times: Sequence[int | None], make_error: Callable[[int, str], BrokenHistory]
 ) -> None:
     """Raise BrokenHistory if times of day seem to cross midnight, because sorting would put the next day
     first.
@@ -120,16 +120,16 @@ def _reject_times_crossing_midnight(
     for (_, before), (at, time) in pairwise(known):
         if before - time > _HALF_DAY_NS:
             why = "add the dates, or pass --ignore-field=time if the lines are in order"
-            raise broken(at, f"the time of day goes back by over 12 hours, as it does at midnight: {why}")
+            raise make_error(at, f"the time of day goes back by over 12 hours, as it does at midnight: {why}")
     # The lines may be sorted by their text, or be grouped by client.
     for (_, before), (at, time) in pairwise(sorted(known, key=itemgetter(1))):
         if time - before > _HALF_DAY_NS:
             why = "add the dates, as in 2026-01-31T23:59:59"
-            raise broken(at, f"the times of day skip over 12 hours, as they do around midnight: {why}")
+            raise make_error(at, f"the times of day skip over 12 hours, as they do around midnight: {why}")
 
 
 def _reject_ambiguous_decimal_points(
-    times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]
+    times: Sequence[Any], make_error: Callable[[int, str], BrokenHistory]
 ) -> None:
     """Raise BrokenHistory if the order of the times depends on whether "." is a thousands separator.
 
@@ -150,7 +150,7 @@ def _reject_ambiguous_decimal_points(
     if smallest is not None and smallest[0] <= largest_whole:
         why = "write times without thousands separators, or all with the same number of decimals"
         time = format_truncated_repr(times[smallest[1]])
-        raise broken(smallest[1], f"the time {time} is ambiguous beside {largest_whole}: {why}")
+        raise make_error(smallest[1], f"the time {time} is ambiguous beside {largest_whole}: {why}")
 
 
 def _parse_timestamp(time: Any) -> tuple[str, int | Decimal]:
@@ -182,16 +182,16 @@ def _parse_timestamp(time: Any) -> tuple[str, int | Decimal]:
 
 
 def _shift_times_to_start_at_zero(
-    times: list[int | None], broken: Callable[[int, str], BrokenHistory], *, shift: bool
+    times: list[int | None], make_error: Callable[[int, str], BrokenHistory], *, always_shift: bool
 ) -> list[int | None]:
-    """Return the times, shifted so that the earliest is 0 if `shift` is true or any time is negative.
+    """Return the times, shifted so that the earliest is 0 if `always_shift` is true or any time is negative.
 
     Raises BrokenHistory if a time does not fit into 64 bits.
     """
     known = [time for time in times if time is not None]
     earliest, latest = min(known, default=0), max(known, default=0)
-    origin = earliest if shift or earliest < 0 else 0
-    if latest - origin > _INT64_MAX or (not shift and earliest < -_INT64_MAX):
+    origin = earliest if always_shift or earliest < 0 else 0
+    if latest - origin > _INT64_MAX or (not always_shift and earliest < -_INT64_MAX):
         extreme = latest if latest > -earliest else earliest
-        raise broken(times.index(extreme), "the time does not fit into 64 bits of nanoseconds")
+        raise make_error(times.index(extreme), "the time does not fit into 64 bits of nanoseconds")
     return [None if time is None else time - origin for time in times] if origin else times

@@ -78,22 +78,22 @@ def _read_sources() -> Mapping[str, str]:
     }
 
 
-def find_transitive_imports(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
-    """Return the source files in `first`, and all files that they import directly or indirectly.
+def find_transitive_imports(source_by_path: Mapping[str, str], roots: Sequence[str] = ()) -> set[str]:
+    """Return the source files in `roots`, and all files that they import directly or indirectly.
 
-    `texts` maps each file's relative path to its source code. If `first` is empty, start from all files that
-    define Numba functions.
+    `source_by_path` maps each file's relative path to its source code. If `roots` is empty, start from all
+    files that define Numba functions.
     """
     found: set[str] = set()
-    left = [*first] or [name for name, text in texts.items() if _KERNEL.search(text)]
+    left = [*roots] or [name for name, text in source_by_path.items() if _KERNEL.search(text)]
     while left:
         name = left.pop()
         if name not in found:
             found.add(name)
-            for module, names in _IMPORT.findall(texts[name]):
+            for module, names in _IMPORT.findall(source_by_path[name]):
                 for imported in (module, *(f"{module}.{one}" for one in re.findall(r"\w+", names))):
                     path = imported.replace(".", "/")
-                    left += {f"{path}.py", f"{path}/__init__.py"} & texts.keys()
+                    left += {f"{path}.py", f"{path}/__init__.py"} & source_by_path.keys()
     return found
 
 

@@ -31,7 +31,7 @@ class RequestEffectLog(Protocol):
 
     def record_request(self, change: Hashable) -> None: ...
 
-    def record_internal_request(self, change: Hashable) -> None: ...
+    def record_system_write_request(self, change: Hashable) -> None: ...
 
     def record_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
 
@@ -86,7 +86,7 @@ class RequestAndEffectReporter:
 
             async def apply(self, command: Command[Any]) -> Any:
                 # The entry that expires a session equals the one with which a client destroys it.
-                ledger.record_internal_request(encode_command(command))
+                ledger.record_system_write_request(encode_command(command))
                 return await super().apply(command)
 
         return ObservedLeadership

@@ -197,7 +197,7 @@ def by_stretches(problem: SearchProblem, stretch: int) -> str:
     plan = build_search_arrays(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon, 0, 99
     )
-    if not len(plan.returns):
+    if not len(plan.completion_order):
         return "linearizable"
     outcome = _search._SearchState(plan, 0, _search._TransitionTable(plan, None), stretch).continue_search(
         1 << 30

@@ -112,24 +112,26 @@ class ContainerHistory:
         both = [at for one in elements for at in (self.elements.put[one], self.elements.take[one])]
         return [int(at) for at in both if at >= 0]
 
-    def describe_missing_elements(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
+    def describe_missing_elements(self, missing: Sequence[int], crashed_removals: Sequence[int]) -> str:
         """Format the `missing` elements (inserted, but never seen removed) for an error message.
 
-        If there are removals of unknown outcome (`crashed`), add that these can account for at most
-        `len(crashed)` elements.
+        If there are removals of unknown outcome (`crashed_removals`), add that these can account for at most
+        `len(crashed_removals)` elements.
         """
         names = ", ".join(self.format_element(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
         text = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
-        if crashed:
-            return f"{text}, and takes of unknown outcome explain at most {len(crashed)} of them"
+        if crashed_removals:
+            return f"{text}, and takes of unknown outcome explain at most {len(crashed_removals)} of them"
         return f"{text} ({self.describe_insertion(missing[0])})" if len(missing) == 1 else text
 
-    def describe_contents(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
+    def describe_contents(
+        self, inside: Sequence[int], missing: Sequence[int], crashed_removals: Sequence[int]
+    ) -> str:
         """Describe, for a message, why the container cannot have been empty.
 
         The elements `inside` were certainly in it. The elements `missing` were inserted but never seen to be
-        removed, and the removals of unknown outcome, `crashed`, are too few to account for them.
+        removed, and the removals of unknown outcome, `crashed_removals`, are too few to account for them.
         """
         text = []
         for one in inside[:3]:
@@ -138,7 +140,7 @@ class ContainerHistory:
         if len(inside) > 3:
             text.append(f"{len(inside) - 3} more were inside, one after another")
         if missing:
-            text.append(self.describe_missing_elements(missing, crashed))
+            text.append(self.describe_missing_elements(missing, crashed_removals))
         return "; ".join(text)
 
     def find_crashed_removals_before(self, moment: int) -> list[int]:
@@ -155,11 +157,11 @@ def check_container_ignoring_order(
     Return the first violation. If there is none, return the container and a mask of the moments at which it
     may have been empty. Raises MonitorCannotDecide.
     """
-    box = build_container_history(calls)
-    if isinstance(box, Violation):
-        return box
-    allowed = find_possibly_empty_moments(box)
-    return check_empty_results(box, allowed) or (box, allowed)
+    container = build_container_history(calls)
+    if isinstance(container, Violation):
+        return container
+    may_be_empty = find_possibly_empty_moments(container)
+    return check_empty_results(container, may_be_empty) or (container, may_be_empty)
 
 
 def build_container_history(calls: CallColumns) -> ContainerHistory | Violation:
@@ -216,24 +218,25 @@ def build_container_history(calls: CallColumns) -> ContainerHistory | Violation:
 
 def _check_returned_elements_were_inserted(
     calls: CallColumns,
-    puts: Positions,
-    put_id: NDArray[np.int64],
-    taken: Positions,
-    taken_id: NDArray[np.int64],
-    takes: NDArray[np.bool_],
+    insertions: Positions,
+    inserted_ids: NDArray[np.int64],
+    observers: Positions,
+    returned_ids: NDArray[np.int64],
+    is_removal: NDArray[np.bool_],
 ) -> Violation | None:
     """Return a violation if an element was returned but never inserted, or removed more often than inserted.
 
-    `puts` are the insertions, and `taken` the operations that returned an element. `put_id` and `taken_id`
-    have the ids of their elements. The mask `takes` says which of `taken` are removals, as opposed to peeks.
+    `observers` are the operations that returned an element. `inserted_ids` and `returned_ids` have the
+    element ids of `insertions` and `observers`. The mask `is_removal` says which of `observers` are removals,
+    as opposed to peeks.
     """
     model = calls.model
     assert isinstance(model, Queue)
-    count = 1 + max(int(put_id.max(initial=-1)), int(taken_id.max(initial=-1)))
-    supply = np.bincount(put_id, minlength=count)
-    phantom = np.flatnonzero(supply[taken_id] == 0)
+    count = 1 + max(int(inserted_ids.max(initial=-1)), int(returned_ids.max(initial=-1)))
+    supply = np.bincount(inserted_ids, minlength=count)
+    phantom = np.flatnonzero(supply[returned_ids] == 0)
     if len(phantom):
-        at = int(taken[phantom[0]])
+        at = int(observers[phantom[0]])
         element = calls.results(np.array([at]))[0]
         why = f"no client put in {describe.format_value_shortened(element)}"
         history = calls.history
@@ -247,23 +250,25 @@ def _check_returned_elements_were_inserted(
             if argument == element:
                 why = f"it had been refused: {describe.describe_operation(history, row)}"
         return calls.build_violation("From nowhere", f"{calls.describe(at)}, but {why}.", [at], at)
-    demand = np.bincount(taken_id[takes], minlength=count)
+    demand = np.bincount(returned_ids[is_removal], minlength=count)
     if (demand > supply).any():
         one = int(np.flatnonzero(demand > supply)[0])
-        mine = [int(at) for at in taken[takes & (taken_id == one)][: supply[one] + 1]]
+        mine = [int(at) for at in observers[is_removal & (returned_ids == one)][: supply[one] + 1]]
         times = "once" if supply[one] == 1 else f"{supply[one]} times"
         text = " and ".join(map(calls.describe, mine))
         summary = f"{text}, but it was put in only {times}."
-        return calls.build_violation("Taken twice", summary, [*mine, *puts[put_id == one]], mine[-1])
+        return calls.build_violation(
+            "Taken twice", summary, [*mine, *insertions[inserted_ids == one]], mine[-1]
+        )
     return None
 
 
-def find_possibly_empty_moments(box: ContainerHistory) -> NDArray[np.bool_]:
+def find_possibly_empty_moments(container: ContainerHistory) -> NDArray[np.bool_]:
     """Return a mask of the moments at which the container may have been empty.
 
     Moment i is the time between the history's events i and i + 1.
     """
-    elements, horizon = box.elements, box.calls.horizon
+    elements, horizon = container.elements, container.calls.horizon
     inside = elements.select(elements.certainly_present & ~elements.missing)
     missing = elements.select(elements.missing)
 
@@ -274,64 +279,69 @@ def find_possibly_empty_moments(box: ContainerHistory) -> NDArray[np.bool_]:
         inside.take_start
     )
     explained = count_events_up_to_each_moment(missing.put_finish) <= count_events_up_to_each_moment(
-        box.crashed_start
+        container.crashed_start
     )
-    allowed: NDArray[np.bool_] = explained & (certain == 0)
-    return allowed
+    may_be_empty: NDArray[np.bool_] = explained & (certain == 0)
+    return may_be_empty
 
 
-def find_earliest_empty_moments(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
+def find_first_event_when_possibly_empty(
+    may_be_empty: NDArray[np.bool_], start: Moments, finish: Moments
+) -> Moments:
     """For each operation, find the first moment at which it could have seen the container empty.
 
-    Operation i lasts from the event `start[i]` to the event `finish[i]`. `allowed` is a mask of the events
-    after which the container may have been empty. The result is -1 for an operation that has no such moment.
+    Operation i lasts from the event `start[i]` to the event `finish[i]`. `may_be_empty` is a mask of the
+    events after which the container may have been empty. The result is -1 for an operation that has no such
+    moment.
     """
-    horizon = len(allowed)
+    horizon = len(may_be_empty)
     if not len(start):
         return np.empty(0, np.int64)
-    moments = np.where(allowed, np.arange(horizon), horizon)
+    moments = np.where(may_be_empty, np.arange(horizon), horizon)
     following = np.minimum.accumulate(moments[::-1])[::-1]
     first = following[start]
     return np.where(first < finish, first, -1)
 
 
-def check_empty_results(box: ContainerHistory, allowed: NDArray[np.bool_]) -> Violation | None:
+def check_empty_results(container: ContainerHistory, may_be_empty: NDArray[np.bool_]) -> Violation | None:
     """Return a violation if an operation found the container empty when it cannot have been.
 
-    `allowed` is a mask of the moments at which the container may have been empty.
+    `may_be_empty` is a mask of the moments at which the container may have been empty.
     """
-    calls = box.calls
-    start, finish = calls.start[box.empty], calls.finish[box.empty]
-    wrong = np.flatnonzero(find_earliest_empty_moments(allowed, start, finish) < 0)
+    calls = container.calls
+    start, finish = calls.start[container.empty], calls.finish[container.empty]
+    wrong = np.flatnonzero(find_first_event_when_possibly_empty(may_be_empty, start, finish) < 0)
     if not len(wrong):
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
-    at, begin, end = int(box.empty[one]), int(start[one]), int(finish[one])
-    inside, missing, crashed = find_elements_proving_non_empty(box, np.arange(len(box.elements)), begin, end)
-    text = box.describe_contents(inside, missing, crashed)
+    at, begin, end = int(container.empty[one]), int(start[one]), int(finish[one])
+    inside, missing, crashed = find_elements_proving_non_empty(
+        container, np.arange(len(container.elements)), begin, end
+    )
+    text = container.describe_contents(inside, missing, crashed)
     summary = f"{calls.describe(at)}, but it was never empty then: {text}."
-    shown = [at, *box.find_insertions_and_removals([*inside, *missing]), *crashed]
+    shown = [at, *container.find_insertions_and_removals([*inside, *missing]), *crashed]
     return calls.build_violation("Not empty", summary, shown, at)
 
 
 def find_elements_proving_non_empty(
-    box: ContainerHistory, which: NDArray[np.int64], begin: int, end: int
+    container: ContainerHistory, candidates: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
     """Select a few elements which prove that the container was never empty from the event `begin` to `end`.
 
-    Only the elements listed in `which` are considered. Return three lists:
+    Only the elements listed in `candidates` are considered. Return three lists:
 
     - elements that were certainly in the container for part of that time;
     - elements that were inserted but never seen to be removed;
     - the removals of unknown outcome, which are too few to account for all elements of the second list.
     """
-    elements = box.elements
-    certain = which[~elements.missing[which]] if len(box.crashed) else which
+    elements = container.elements
+    certain = candidates[~elements.missing[candidates]] if len(container.crashed) else candidates
     chosen, gaps = find_fewest_elements_covering_period(elements.select(certain), begin, end)
     if not gaps:
         return certain[chosen].tolist(), [], []
-    crashed = box.find_crashed_removals_before(gaps[-1])
-    missing = which[elements.missing[which]]
+    crashed = container.find_crashed_removals_before(gaps[-1])
+    missing = candidates[elements.missing[candidates]]
     missing = missing[np.argsort(elements.put_finish[missing], kind="stable")]
     return certain[chosen].tolist(), missing[: len(crashed) + 1].tolist(), crashed
 
@@ -363,23 +373,27 @@ def find_fewest_elements_covering_period(
 
 
 def shrink_counterexample_elements(
-    box: ContainerHistory, elements: list[int], kept: list[int], wrong: Callable[[CallColumns], bool]
+    container: ContainerHistory,
+    elements: list[int],
+    required_operations: list[int],
+    is_non_linearizable: Callable[[CallColumns], bool],
 ) -> list[int]:
     """Shrink a counterexample by dropping some of its `elements`, and return the elements that remain.
 
-    `wrong(calls)` must return True if `calls` is not linearizable. An element is dropped if the history is
-    still not linearizable without that element's insertion and removal. The operations in `kept` are always
-    included. This is sound because dropping an element from a linearizable history leaves it linearizable.
+    `is_non_linearizable(calls)` must return True if `calls` is not linearizable. An element is dropped if the
+    history is still not linearizable without that element's insertion and removal. The operations in
+    `required_operations` are always included. This is sound because dropping an element from a linearizable
+    history leaves it linearizable.
     """
-    calls = box.calls
+    calls = container.calls
     deadline = time.monotonic() + SMALLEST_SECONDS
     size = len(elements) // 2
     while size:
         at = 0
         while at < len(elements) and time.monotonic() < deadline:
             fewer = elements[:at] + elements[at + size :]
-            rows = calls.rows[sorted({*box.find_insertions_and_removals(fewer), *kept})]
-            if fewer and wrong(CallColumns.from_history(calls.history, calls.model, rows)):
+            rows = calls.rows[sorted({*container.find_insertions_and_removals(fewer), *required_operations})]
+            if fewer and is_non_linearizable(CallColumns.from_history(calls.history, calls.model, rows)):
                 elements = fewer
             else:
                 at += size

@@ -34,18 +34,18 @@ UP, DOWN, SEES_UP, SEES_DOWN = range(4)
 @njit(cache=True, nogil=True)
 def check_bounded_counters(
     kind: NDArray[np.int8],
-    owner: NDArray[np.int64],
+    counter_of_operation: NDArray[np.int64],
     start: NDArray[np.int64],
     finish: NDArray[np.int64],
-    objects: int,
+    counter_count: int,
     capacity: int,
     horizon: int,
 ) -> int:
     """Check the linearizability of counters that must stay between 0 and `capacity`, such as semaphores.
 
-    There are `objects` independent counters, and operation i acts on the counter `owner[i]`. `kind[i]` is UP,
-    DOWN, SEES_UP (observes 1) or SEES_DOWN (observes 0). The operation lasts from the event `start[i]` to
-    `finish[i]`, which is `horizon` if it crashed.
+    There are `counter_count` independent counters, and operation i acts on the counter
+    `counter_of_operation[i]`. `kind[i]` is UP, DOWN, SEES_UP (observes 1) or SEES_DOWN (observes 0). The
+    operation lasts from the event `start[i]` to `finish[i]`, which is `horizon` if it crashed.
 
     Return the first operation, in completion order, that cannot be linearized, or -1 if there is none.
     """
@@ -55,86 +55,97 @@ def check_bounded_counters(
         starting[start[op]] = op
         if finish[op] < horizon:
             finishing[finish[op]] = op
-    held = np.zeros(objects, np.int64)
-    left = np.full((2, objects), -1, np.int64)  # when the count last left its upper, its lower bound
-    spare = np.zeros((2, objects), np.int64)  # ups and downs that crashed, and may yet happen
+    counts = np.zeros(counter_count, np.int64)
+    last_left_bound = np.full(
+        (2, counter_count), -1, np.int64
+    )  # when the count last left its upper, its lower bound
+    spare = np.zeros((2, counter_count), np.int64)  # ups and downs that crashed, and may yet happen
     # linked lists of the open ups and downs that are not yet linearized
-    first_open = np.full((2, objects), -1, np.int64)
-    following, preceding = np.full(count, -1, np.int64), np.full(count, -1, np.int64)
+    first_open = np.full((2, counter_count), -1, np.int64)
+    next_open, previous_open = np.full(count, -1, np.int64), np.full(count, -1, np.int64)
     done = np.zeros(count, np.bool_)
     for event in range(horizon):
         op = starting[event]
         if op >= 0 and kind[op] <= DOWN:
-            side, one = kind[op], owner[op]
+            side, counter = kind[op], counter_of_operation[op]
             if finish[op] == horizon:
-                spare[side, one] += 1
+                spare[side, counter] += 1
             else:
-                other = first_open[side, one]
-                following[op] = other
+                other = first_open[side, counter]
+                next_open[op] = other
                 if other >= 0:
-                    preceding[other] = op
-                first_open[side, one] = op
+                    previous_open[other] = op
+                first_open[side, counter] = op
         op = finishing[event]
         if op < 0 or done[op]:
             continue
-        side, one = kind[op], owner[op]
+        side, counter = kind[op], counter_of_operation[op]
         # Decide whether an up or a down must be linearized first.
         helper = -1
-        if held[one] == 0 and (side == DOWN or (side == SEES_UP and left[0, one] < start[op])):
+        if counts[counter] == 0 and (
+            side == DOWN or (side == SEES_UP and last_left_bound[0, counter] < start[op])
+        ):
             helper = UP
-        elif held[one] == capacity and (side == UP or (side == SEES_DOWN and left[1, one] < start[op])):
+        elif counts[counter] == capacity and (
+            side == UP or (side == SEES_DOWN and last_left_bound[1, counter] < start[op])
+        ):
             helper = DOWN
         if helper >= 0:
-            chosen, at = -1, first_open[helper, one]
+            chosen, at = -1, first_open[helper, counter]
             while at >= 0:
                 if chosen < 0 or finish[at] < finish[chosen]:
                     chosen = at
-                at = following[at]
-            if chosen < 0 and spare[helper, one] == 0:
+                at = next_open[at]
+            if chosen < 0 and spare[helper, counter] == 0:
                 return int(op)
             if chosen < 0:
-                spare[helper, one] -= 1
+                spare[helper, counter] -= 1
             else:
-                _unlink_in_progress_operation(chosen, first_open[helper], one, following, preceding)
+                _unlink_in_progress_operation(chosen, first_open[helper], counter, next_open, previous_open)
                 done[chosen] = True
-            _increment_or_decrement_counter(helper, one, held, left, capacity, event)
+            _increment_or_decrement_counter(helper, counter, counts, last_left_bound, capacity, event)
         if side <= DOWN:
-            _unlink_in_progress_operation(op, first_open[side], one, following, preceding)
-            _increment_or_decrement_counter(side, one, held, left, capacity, event)
+            _unlink_in_progress_operation(op, first_open[side], counter, next_open, previous_open)
+            _increment_or_decrement_counter(side, counter, counts, last_left_bound, capacity, event)
         done[op] = True
     return -1
 
 
 @njit(cache=True, nogil=True)
 def _increment_or_decrement_counter(
-    side: int, one: int, held: NDArray[np.int64], left: NDArray[np.int64], capacity: int, event: int
+    direction: int,
+    counter: int,
+    counts: NDArray[np.int64],
+    last_left_bound: NDArray[np.int64],
+    capacity: int,
+    event: int,
 ) -> None:
-    if side == UP:
-        if held[one] == 0:
-            left[1, one] = event
-        held[one] += 1
+    if direction == UP:
+        if counts[counter] == 0:
+            last_left_bound[1, counter] = event
+        counts[counter] += 1
     else:
-        if held[one] == capacity:
-            left[0, one] = event
-        held[one] -= 1
+        if counts[counter] == capacity:
+            last_left_bound[0, counter] = event
+        counts[counter] -= 1
 
 
 @njit(cache=True, nogil=True)
 def _unlink_in_progress_operation(
     op: int,
     first_open: NDArray[np.int64],
-    one: int,
-    following: NDArray[np.int64],
-    preceding: NDArray[np.int64],
+    counter: int,
+    next_open: NDArray[np.int64],
+    previous_open: NDArray[np.int64],
 ) -> None:
-    """Unlink `op` from the doubly linked list of operations that are in progress on the counter `one`.
+    """Unlink `op` from the doubly linked list of operations that are in progress on `counter`.
 
-    `first_open[one]` is the list's head, and `following` and `preceding` are its links.
+    `first_open[counter]` is the list's head, and `next_open` and `previous_open` are its links.
     """
-    before, after = preceding[op], following[op]
+    before, after = previous_open[op], next_open[op]
     if before >= 0:
-        following[before] = after
+        next_open[before] = after
     else:
-        first_open[one] = after
+        first_open[counter] = after
     if after >= 0:
-        preceding[after] = before
+        previous_open[after] = before

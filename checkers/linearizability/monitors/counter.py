@@ -53,10 +53,14 @@ def check_counter(calls: CallColumns) -> Violation | None:
         return None
     if len(set(amounts)) > 1 or amounts[0] == 0:
         raise MonitorCannotDecide("adds of different amounts")
-    goal = np.full(len(calls), -1, np.int64)
-    goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
-    stuck, higher = find_first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
-    return None if stuck < 0 else _build_impossible_read_violation(calls, are_adds, goal, stuck, higher)
+    adds_observed = np.full(len(calls), -1, np.int64)
+    adds_observed[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
+    stuck, higher = find_first_impossible_read(
+        adds_observed, are_adds, calls.start, calls.finish, calls.horizon
+    )
+    return (
+        None if stuck < 0 else _build_impossible_read_violation(calls, are_adds, adds_observed, stuck, higher)
+    )
 
 
 def _check_read_bounds(
@@ -102,32 +106,38 @@ def _select_adds_to_show(adds: NDArray[np.int64]) -> list[int]:
 
 
 def _build_impossible_read_violation(
-    calls: CallColumns, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
+    calls: CallColumns,
+    are_adds: NDArray[np.bool_],
+    adds_observed: NDArray[np.int64],
+    impossible_read: int,
+    higher_read: int,
 ) -> Violation:
-    """Build the violation for the counter read `stuck`, whose value is impossible.
+    """Build the violation for a read of a counter whose value is impossible.
 
-    `higher` is an earlier read which proves that the count was already higher, or -1 if no number of adds can
-    produce the value. `are_adds` is a mask of the adds, and `goal` has each read's value divided by the
-    amount of one add.
+    `higher_read` is an earlier read which proves that the count was already higher, or -1 if no number of
+    adds can produce the value. `are_adds` is a mask of the adds, and `adds_observed` has each read's value
+    divided by the amount of one add.
     """
-    begun = calls.start < calls.finish[stuck]
+    begun = calls.start < calls.finish[impossible_read]
     adds = np.flatnonzero(begun & are_adds)
-    if higher < 0:
-        summary = f"{calls.describe(stuck)}, but all adds have one amount, and cannot sum to that."
-        return calls.build_violation("Out of bounds", summary, [*_select_adds_to_show(adds), stuck], stuck)
+    if higher_read < 0:
+        summary = f"{calls.describe(impossible_read)}, but all adds have one amount, and cannot sum to that."
+        return calls.build_violation(
+            "Out of bounds", summary, [*_select_adds_to_show(adds), impossible_read], impossible_read
+        )
     subject = np.zeros(len(calls), np.bool_)
-    subject[adds] = subject[[higher, stuck]] = True
-    summary = f"{calls.describe(stuck)}, but before that began, {calls.describe(higher)}"
-    if goal[higher] <= goal[stuck]:
+    subject[adds] = subject[[higher_read, impossible_read]] = True
+    summary = f"{calls.describe(impossible_read)}, but before that began, {calls.describe(higher_read)}"
+    if adds_observed[higher_read] <= adds_observed[impossible_read]:
         summary += ", and too much was added in between"
     alone, _ = find_first_impossible_read(
-        goal[subject], are_adds[subject], calls.start[subject], calls.finish[subject], calls.horizon
+        adds_observed[subject], are_adds[subject], calls.start[subject], calls.finish[subject], calls.horizon
     )
-    reads = np.array([higher, stuck])
+    reads = np.array([higher_read, impossible_read])
     if alone < 0:
-        reads = np.flatnonzero(~are_adds & (calls.finish <= calls.finish[stuck]))
+        reads = np.flatnonzero(~are_adds & (calls.finish <= calls.finish[impossible_read]))
     return calls.build_violation(
-        "Went back", f"{summary}.", [*_select_adds_to_show(adds), *reads.tolist()], stuck
+        "Went back", f"{summary}.", [*_select_adds_to_show(adds), *reads.tolist()], impossible_read
     )
 
 

@@ -50,28 +50,34 @@ def check_lock(calls: CallColumns) -> Violation | None:
     return _check_fencing_tokens(calls, holds, hold_of, order) if model.fenced else None
 
 
-def _build_overlap_violation(calls: CallColumns, one: list[int], other: list[int]) -> Violation:
-    text = f"{calls.describe(other[0])}, but the lock was held: {calls.describe(one[0])}"
-    text += ", and never released" if one[1] < 0 else f", until {calls.describe(one[1])}"
-    shown = [at for at in (*one, *other) if at >= 0]
-    return calls.build_violation("Two holders at once", f"{text}.", shown, other[0])
+def _build_overlap_violation(
+    calls: CallColumns, first_period: list[int], second_period: list[int]
+) -> Violation:
+    text = f"{calls.describe(second_period[0])}, but the lock was held: {calls.describe(first_period[0])}"
+    text += ", and never released" if first_period[1] < 0 else f", until {calls.describe(first_period[1])}"
+    shown = [at for at in (*first_period, *second_period) if at >= 0]
+    return calls.build_violation("Two holders at once", f"{text}.", shown, second_period[0])
 
 
 def _check_fencing_tokens(
-    calls: CallColumns, holds: NDArray[np.int64], hold_of: NDArray[np.int64], order: NDArray[np.int64]
+    calls: CallColumns,
+    ownership_periods: NDArray[np.int64],
+    period_of_acquire: NDArray[np.int64],
+    period_order: NDArray[np.int64],
 ) -> Violation | None:
     """Return a violation if the lock's fencing tokens are wrong.
 
     Each new holder must get a greater token than all earlier holders. A reentrant acquire must return the
     same token again.
 
-    `holds` has the first acquire and last release of each period in which a process owned the lock, and
-    `order` sorts those periods by time. `hold_of` has the period that each acquire belongs to.
+    `ownership_periods` has the first acquire and last release of each period in which a process owned the
+    lock, and `period_order` sorts those periods by time. `period_of_acquire` has the period that each acquire
+    belongs to.
     """
-    acquired = np.flatnonzero(hold_of >= 0)
-    place = np.empty(len(order), np.int64)
-    place[order] = np.arange(len(order))
-    acquired = acquired[np.argsort(place[hold_of[acquired]], kind="stable")]
+    acquired = np.flatnonzero(period_of_acquire >= 0)
+    place = np.empty(len(period_order), np.int64)
+    place[period_order] = np.arange(len(period_order))
+    acquired = acquired[np.argsort(place[period_of_acquire[acquired]], kind="stable")]
     before = -1  # the previous acquire that returned a token
     newest = None
     for at, token in zip(acquired.tolist(), calls.results(acquired), strict=True):
@@ -80,13 +86,13 @@ def _check_fencing_tokens(
         if type(token) not in (int, float):
             raise ModelFailed(f"a fencing token is a number, not {token!r}"[:200])
         if newest is not None:
-            same = hold_of[at] == hold_of[before]
+            same = period_of_acquire[at] == period_of_acquire[before]
             if same and token != newest:
                 summary = f"{calls.describe(at)}, while it held the lock: {calls.describe(before)}."
                 return calls.build_violation("Fencing token changed", summary, [before, at], at)
             if not same and token <= newest:
                 summary = f"{calls.describe(at)}, after {calls.describe(before)}: the token did not grow."
-                ends = [int(holds[hold_of[one], 1]) for one in (before, at)]
+                ends = [int(ownership_periods[period_of_acquire[one], 1]) for one in (before, at)]
                 shown = [before, at, *(one for one in ends if one >= 0)]
                 return calls.build_violation("Fencing token did not grow", summary, shown, at)
         before, newest = at, token

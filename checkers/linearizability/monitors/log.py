@@ -116,24 +116,30 @@ def _assign_appends_to_offsets(calls: CallColumns) -> _LogRecords | Violation:
     )
 
 
-def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> NDArray[np.int64]:
+def _offsets_to_array(values: list[Any], error_prefix: str, optional: bool = False) -> NDArray[np.int64]:
     """Convert a list of log offsets to an array. If `optional`, None is accepted and becomes -1.
 
-    Raises ModelFailed, with a message that starts with `what`, if a value is not a non-negative integer.
+    Raises ModelFailed, with a message that starts with `error_prefix`, if a value is not a non-negative
+    integer.
     """
     for value in values:
         if not (type(value) is int and 0 <= value < 1 << 62) and not (optional and value is None):
-            raise ModelFailed(f"{what} a number from 0 up, not {value!r}"[:200])
+            raise ModelFailed(f"{error_prefix} a number from 0 up, not {value!r}"[:200])
     return np.array([-1 if value is None else value for value in values], np.int64)
 
 
 def _assign_crashed_appends_to_offsets(
-    calls: CallColumns, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
+    calls: CallColumns,
+    append_at_offset: Positions,
+    reads: Positions,
+    read_offsets: NDArray[np.int64],
+    appends: Positions,
 ) -> Violation | None:
     """Work out the offsets of crashed appends, from the reads that returned their records.
 
-    The results go into `append`, which maps each offset to its append, or to -1. `appends` lists all appends.
-    `reads` lists the reads that found a record, and `places` has the offsets that they read.
+    The results go into `append_at_offset`, which maps each offset to its append, or to -1. `appends` lists
+    all appends. `reads` lists the reads that found a record, and `read_offsets` has the offsets that they
+    read.
 
     Return a violation if a read shows a record that cannot be at its offset. Raises MonitorCannotDecide if a
     record that was read matches several crashed appends.
@@ -145,31 +151,33 @@ def _assign_crashed_appends_to_offsets(
     for at in appends[calls.crashed[appends]].tolist():
         candidates.setdefault(int(code_of[at]), []).append(at)
     witness: dict[int, int] = {}  # per offset, the read that saw a crashed append's record
-    untold = append[places] < 0
-    for at, offset in zip(reads[untold].tolist(), places[untold].tolist(), strict=True):
-        if append[offset] < 0:
+    untold = append_at_offset[read_offsets] < 0
+    for at, offset in zip(reads[untold].tolist(), read_offsets[untold].tolist(), strict=True):
+        if append_at_offset[offset] < 0:
             same = candidates.get(int(code_of[at]), [])
             if not same:
                 summary = f"{calls.describe(at)}, but no client appended that record at that offset."
                 return calls.build_violation("From nowhere", summary, [at], at)
             if len(same) > 1:
                 raise MonitorCannotDecide("crashed appends of equal records")
-            append[offset], witness[offset] = same[0], at
+            append_at_offset[offset], witness[offset] = same[0], at
     chosen = np.array(list(witness), np.int64)
-    twice = np.flatnonzero(np.bincount(append[chosen], minlength=1) > 1)
+    twice = np.flatnonzero(np.bincount(append_at_offset[chosen], minlength=1) > 1)
     if len(twice):
-        first, second = [witness[offset] for offset in chosen.tolist() if append[offset] == twice[0]][:2]
+        first, second = [
+            witness[offset] for offset in chosen.tolist() if append_at_offset[offset] == twice[0]
+        ][:2]
         summary = f"{calls.describe(first)}, and {calls.describe(second)}, but it was appended once."
         return calls.build_violation(
             "One record at two offsets", summary, [first, second, int(twice[0])], second
         )
-    wrong = np.flatnonzero(code_of[append[places]] != code_of[reads])
+    wrong = np.flatnonzero(code_of[append_at_offset[read_offsets]] != code_of[reads])
     if not len(wrong):
         return None
-    at, offset = int(reads[wrong[0]]), int(places[wrong[0]])
-    proof = witness.get(offset, int(append[offset]))
+    at, offset = int(reads[wrong[0]]), int(read_offsets[wrong[0]])
+    proof = witness.get(offset, int(append_at_offset[offset]))
     summary = f"{calls.describe(at)}, but that offset has another record: {calls.describe(proof)}."
-    return calls.build_violation("Wrong record", summary, [at, proof, int(append[offset])], at)
+    return calls.build_violation("Wrong record", summary, [at, proof, int(append_at_offset[offset])], at)
 
 
 def _check_real_time_order(records: _LogRecords) -> Violation | None:

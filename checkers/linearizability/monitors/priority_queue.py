@@ -35,8 +35,8 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     ElementLifetimes,
     Moments,
     check_container_ignoring_order,
-    find_earliest_empty_moments,
     find_elements_proving_non_empty,
+    find_first_event_when_possibly_empty,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -50,15 +50,15 @@ def check_priority_queue(calls: CallColumns) -> Violation | None:
     checked = check_container_ignoring_order(calls)
     if isinstance(checked, Violation):
         return checked
-    box, allowed = checked
-    elements = box.elements
-    order = _argsort_values(box.values)
-    moment = _compute_earliest_removal_times(box, elements, order)
+    container, may_be_empty = checked
+    elements = container.elements
+    order = _argsort_values(container.values)
+    moment = _compute_earliest_removal_times(container, elements, order)
     late = np.flatnonzero(moment < 0)
     if len(late):
-        return _build_order_violation(box, order, int(late[0]))
-    if len(box.crashed) and elements.missing.any():
-        _match_crashed_removals_to_missing_elements(box, order, moment, allowed)
+        return _build_order_violation(container, order, int(late[0]))
+    if len(container.crashed) and elements.missing.any():
+        _match_crashed_removals_to_missing_elements(container, order, moment, may_be_empty)
     return None
 
 
@@ -76,31 +76,38 @@ def _argsort_values(values: list[Any]) -> NDArray[np.int64]:
 
 
 def _compute_earliest_removal_times(
-    box: ContainerHistory, elements: ElementLifetimes, order: NDArray[np.int64]
+    container: ContainerHistory, elements: ElementLifetimes, order_by_value: NDArray[np.int64]
 ) -> Moments:
     earliest = np.maximum(elements.put_start, elements.take_start)
     return compute_earliest_removal_moments(
-        order, elements.put_finish, elements.take_start, earliest, elements.take_finish,
-        box.crashed_start, box.calls.horizon,
+        order_by_value, elements.put_finish, elements.take_start, earliest, elements.take_finish,
+        container.crashed_start, container.calls.horizon,
     )  # fmt: skip
 
 
-def _build_order_violation(box: ContainerHistory, order: NDArray[np.int64], element: int) -> Violation:
-    elements = box.elements
-    lesser = order[: int(np.flatnonzero(order == element)[0])]
+def _build_order_violation(
+    container: ContainerHistory, order_by_value: NDArray[np.int64], element: int
+) -> Violation:
+    elements = container.elements
+    lesser = order_by_value[: int(np.flatnonzero(order_by_value == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
     inside, missing, crashed = find_elements_proving_non_empty(
-        box, lesser, begin, int(elements.take_finish[element])
+        container, lesser, begin, int(elements.take_finish[element])
     )
-    text = box.describe_contents(inside, missing, crashed)
-    summary = f"{box.describe_removal(element)}, but a smaller element was inside all that time: {text}."
-    shown = [*box.find_insertions_and_removals([*inside, *missing, element]), *crashed]
+    text = container.describe_contents(inside, missing, crashed)
+    summary = (
+        f"{container.describe_removal(element)}, but a smaller element was inside all that time: {text}."
+    )
+    shown = [*container.find_insertions_and_removals([*inside, *missing, element]), *crashed]
     kind = "Lost element" if missing else "Out of order"
-    return box.calls.build_violation(kind, summary, shown, int(elements.take[element]))
+    return container.calls.build_violation(kind, summary, shown, int(elements.take[element]))
 
 
 def _match_crashed_removals_to_missing_elements(
-    box: ContainerHistory, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
+    container: ContainerHistory,
+    order_by_value: NDArray[np.int64],
+    earliest_removal: Moments,
+    may_be_empty: NDArray[np.bool_],
 ) -> None:
     """Check that the crashed removals can explain the missing elements of a priority queue.
 
@@ -108,24 +115,32 @@ def _match_crashed_removals_to_missing_elements(
     paired with the elements that must leave first. Raises MonitorCannotDecide if that pairing is not
     linearizable, because no other pairing is tried.
 
-    `order` sorts the elements by value. `moment` has the earliest time at which each returned element can
-    have been removed. `allowed` is a mask of the moments at which the queue may have been empty.
+    `order_by_value` sorts the elements by value. `earliest_removal` has the earliest time at which each
+    returned element can have been removed. `may_be_empty` is a mask of the moments at which the queue may
+    have been empty.
     """
-    elements, calls = box.elements, box.calls
-    found_empty = find_earliest_empty_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
+    elements, calls = container.elements, container.calls
+    found_empty = find_first_event_when_possibly_empty(
+        may_be_empty, calls.start[container.empty], calls.finish[container.empty]
+    )
     deadline = compute_removal_deadlines(
-        order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon
+        order_by_value, elements.put_finish, elements.missing, earliest_removal, found_empty, calls.horizon
     )
     urgent = np.flatnonzero(deadline < calls.horizon)
     urgent = urgent[np.argsort(deadline[urgent], kind="stable")]
     doubt = "the missing elements may have left in several ways"
-    if len(urgent) > len(box.crashed) or (box.crashed_start[: len(urgent)] > deadline[urgent]).any():
+    if (
+        len(urgent) > len(container.crashed)
+        or (container.crashed_start[: len(urgent)] > deadline[urgent]).any()
+    ):
         raise MonitorCannotDecide(doubt)
     left = elements.take_start.copy()
-    left[urgent] = box.crashed_start[: len(urgent)]
+    left[urgent] = container.crashed_start[: len(urgent)]
     explained = replace(elements, take_start=left)
     if (
-        _compute_earliest_removal_times(replace(box, crashed_start=box.crashed_start[:0]), explained, order)
+        _compute_earliest_removal_times(
+            replace(container, crashed_start=container.crashed_start[:0]), explained, order_by_value
+        )
         < 0
     ).any():
         raise MonitorCannotDecide(doubt)
@@ -189,12 +204,12 @@ def compute_earliest_removal_moments(
 
 
 @njit(cache=True, nogil=True)
-def _find_union_find_root(following: Moments, at: int) -> int:
-    """Return the root of `at` in the union-find array `following`."""
-    while following[at] != at:
-        following[at] = following[following[at]]
-        at = following[at]
-    return at
+def _find_union_find_root(parent: Moments, node: int) -> int:
+    """Return the root of `node` in the union-find array `parent`."""
+    while parent[node] != node:
+        parent[node] = parent[parent[node]]
+        node = parent[node]
+    return node
 
 
 @njit(cache=True, nogil=True)

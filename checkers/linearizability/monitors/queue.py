@@ -47,40 +47,40 @@ def check_queue(calls: CallColumns) -> Violation | None:
     Raises MonitorCannotDecide if only the general search can decide, for example if an element was enqueued
     twice.
     """
-    box = build_container_history(calls)
-    if isinstance(box, Violation):
-        return box
-    wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(box)
-    return wrong or check_empty_results(box, find_possibly_empty_moments(box))
+    container = build_container_history(calls)
+    if isinstance(container, Violation):
+        return container
+    wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(container)
+    return wrong or check_empty_results(container, find_possibly_empty_moments(container))
 
 
-def _check_fifo_order(box: ContainerHistory) -> Violation | None:
-    elements = box.elements
-    takers = np.searchsorted(box.crashed_start, elements.take_finish)
+def _check_fifo_order(container: ContainerHistory) -> Violation | None:
+    elements = container.elements
+    takers = np.searchsorted(container.crashed_start, elements.take_finish)
     first, second = find_overtaken_element(
         elements.put_start, elements.put_finish, elements.take_start, elements.take_finish,
-        elements.missing, takers, box.calls.horizon,
+        elements.missing, takers, container.calls.horizon,
     )  # fmt: skip
     if second < 0:
         return None
     if first >= 0:
         summary = (
-            f"{box.describe_removal(second)} before {box.describe_removal(first)}, "
-            f"but {box.format_element(first)} was enqueued first: "
-            f"{box.describe_insertion(first)}, and afterwards {box.describe_insertion(second)}."
+            f"{container.describe_removal(second)} before {container.describe_removal(first)}, "
+            f"but {container.format_element(first)} was enqueued first: "
+            f"{container.describe_insertion(first)}, and afterwards {container.describe_insertion(second)}."
         )
-        shown = box.find_insertions_and_removals([first, second])
-        return box.calls.build_violation("Out of order", summary, shown, int(elements.take[second]))
+        shown = container.find_insertions_and_removals([first, second])
+        return container.calls.build_violation("Out of order", summary, shown, int(elements.take[second]))
     earlier = np.flatnonzero(elements.missing & (elements.put_finish < elements.put_start[second]))
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
-    crashed = box.find_crashed_removals_before(int(elements.take_finish[second]))
+    crashed = container.find_crashed_removals_before(int(elements.take_finish[second]))
     summary = (
-        f"{box.describe_removal(second)}, but {box.describe_missing_elements(earlier, crashed)}. "
+        f"{container.describe_removal(second)}, but {container.describe_missing_elements(earlier, crashed)}. "
         "Each was enqueued before "
-        f"{box.format_element(second)}: {box.describe_insertion(second)}."
+        f"{container.format_element(second)}: {container.describe_insertion(second)}."
     )
-    shown = [*box.find_insertions_and_removals([*earlier, second]), *crashed]
-    return box.calls.build_violation("Lost element", summary, shown, int(elements.take[second]))
+    shown = [*container.find_insertions_and_removals([*earlier, second]), *crashed]
+    return container.calls.build_violation("Lost element", summary, shown, int(elements.take[second]))
 
 
 @njit(cache=True, nogil=True)

@@ -41,17 +41,17 @@ def check_semaphore(calls: CallColumns) -> Violation | None:
 
 
 def _find_operations_exceeding_permits(
-    calls: CallColumns, kind: NDArray[np.int8], stuck: int, permits: int
+    calls: CallColumns, kind: NDArray[np.int8], illegal_operation: int, permits: int
 ) -> tuple[list[int], list[int]]:
-    """Find the operations that show why `stuck`, an acquire or a release of a semaphore, is illegal.
+    """Find the operations that show why an acquire or a release of a semaphore is illegal.
 
-    If `stuck` is an acquire, find the shortest interval up to its completion in which acquires outnumber
-    releases by more than `permits`. Return (the acquires within that interval, the releases that overlap it).
-    If `stuck` is a release, acquires and releases swap roles. `kind` is UP for each acquire, and DOWN for
-    each release.
+    If `illegal_operation` is an acquire, find the shortest interval up to its completion in which acquires
+    outnumber releases by more than `permits`. Return (the acquires within that interval, the releases that
+    overlap it). If `illegal_operation` is a release, acquires and releases swap roles. `kind` is UP for each
+    acquire, and DOWN for each release.
     """
-    end = int(calls.finish[stuck])
-    side = kind[stuck]
+    end = int(calls.finish[illegal_operation])
+    side = kind[illegal_operation]
     same = np.flatnonzero((kind == side) & (calls.finish <= end))
     opposite = np.flatnonzero((kind != side) & (calls.start < end))
     # The candidate starts of the interval, latest first.

@@ -130,10 +130,12 @@ def _check_each_element_separately(calls: CallColumns) -> Violation | None:
     inside = np.where(contains, text == 1, adds == (text == 0))  # an add that changed nothing saw the element
     watches = contains | (text == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
-    presence = _ElementOperations(kind, (text < 0) & ~calls.crashed, element, calls.start, calls.finish)
-    stuck, unclear = presence.find_unlinearizable_operation(calls.horizon)
+    element_operations = _ElementOperations(
+        kind, (text < 0) & ~calls.crashed, element, calls.start, calls.finish
+    )
+    stuck, unclear = element_operations.find_unlinearizable_operation(calls.horizon)
     if stuck >= 0:
-        return _build_element_violation(calls, presence, stuck)
+        return _build_element_violation(calls, element_operations, stuck)
     if unclear.any():
         order = np.argsort(element, kind="stable")
         parts = np.split(order, np.cumsum(np.bincount(element))[:-1])
@@ -142,27 +144,33 @@ def _check_each_element_separately(calls: CallColumns) -> Violation | None:
     return None
 
 
-def _build_element_violation(calls: CallColumns, presence: _ElementOperations, stuck: int) -> Violation:
-    """Build the violation for the set operation `stuck`, which cannot be linearized.
+def _build_element_violation(
+    calls: CallColumns, element_operations: _ElementOperations, stuck_operation: int
+) -> Violation:
+    """Build the violation for the set operation `stuck_operation`, which cannot be linearized.
 
-    The violation shows the operations in `presence` that act on the same element. Operations that only
-    observed the element are left out if the proof does not need them.
+    The violation shows the operations in `element_operations` that act on the same element. Operations that
+    only observed the element are left out if the proof does not need them.
     """
-    mine = np.flatnonzero(presence.element == presence.element[stuck])
-    if not presence.blind[mine].any():
-        mine = mine[presence.start[mine] < presence.finish[stuck]]
+    mine = np.flatnonzero(element_operations.element == element_operations.element[stuck_operation])
+    if not element_operations.blind[mine].any():
+        mine = mine[element_operations.start[mine] < element_operations.finish[stuck_operation]]
     needed = np.ones(len(mine), np.bool_)
-    watching = np.flatnonzero(presence.kind[mine] >= SEES_UP)
+    watching = np.flatnonzero(element_operations.kind[mine] >= SEES_UP)
     for at in watching if len(watching) <= WATCHERS_MAX else ():
         needed[at] = False
-        if presence.select(mine[needed]).find_unlinearizable_operation(calls.horizon)[0] < 0:
+        if element_operations.select(mine[needed]).find_unlinearizable_operation(calls.horizon)[0] < 0:
             needed[at] = True
     shown = mine[needed].tolist()
-    stuck = max(shown, key=lambda at: int(presence.finish[at]) % calls.horizon)  # the last to complete
-    others = [calls.describe(at) for at in shown if at != stuck]
+    stuck_operation = max(
+        shown, key=lambda at: int(element_operations.finish[at]) % calls.horizon
+    )  # the last to complete
+    others = [calls.describe(at) for at in shown if at != stuck_operation]
     listed = "; ".join(others[-4:]) or "nothing else happened to it"
-    summary = f"{calls.describe(stuck)}, which does not agree with: {listed}."
-    return calls.build_violation(KINDS[presence.kind[stuck]], summary, shown, stuck)
+    summary = f"{calls.describe(stuck_operation)}, which does not agree with: {listed}."
+    return calls.build_violation(
+        KINDS[element_operations.kind[stuck_operation]], summary, shown, stuck_operation
+    )
 
 
 @njit(cache=True, nogil=True)
@@ -237,92 +245,105 @@ def _check_whole_set_reads(calls: CallColumns, adds: Positions, reads: Positions
     views: list[list[Any]] = [list(view or ()) for view in calls.results(reads)]
     sizes = np.array([len(view) for view in views], np.int64)
     ids = assign_value_ids(calls.arguments(adds) + [element for view in views for element in view])
-    added, shown = ids[: len(adds)], ids[len(adds) :]
-    reader = np.repeat(np.arange(len(reads)), sizes)
-    elements = int(ids.max(initial=-1)) + 1
-    wrong = _check_unknown_and_duplicate_elements(calls, reads, added, shown, reader, elements)
+    added_elements, returned_elements = ids[: len(adds)], ids[len(adds) :]
+    read_of_element = np.repeat(np.arange(len(reads)), sizes)
+    element_count = int(ids.max(initial=-1)) + 1
+    wrong = _check_unknown_and_duplicate_elements(
+        calls, reads, added_elements, returned_elements, read_of_element, element_count
+    )
     if wrong is not None:
         return wrong
 
     # The levels are the sizes that reads have; an element's level is that of the smallest read that shows it.
-    steps, level_of_read = np.unique(sizes, return_inverse=True)
-    level = np.full(elements, len(steps), np.int64)
-    np.minimum.at(level, shown, level_of_read[reader])
-    total = np.cumsum(np.bincount(level, minlength=len(steps)))[: len(steps)]
+    steps, size_rank_of_read = np.unique(sizes, return_inverse=True)
+    size_rank_of_element = np.full(element_count, len(steps), np.int64)
+    np.minimum.at(size_rank_of_element, returned_elements, size_rank_of_read[read_of_element])
+    total = np.cumsum(np.bincount(size_rank_of_element, minlength=len(steps)))[: len(steps)]
     if (total != steps).any():
         return _build_incomparable_reads_violation(
-            calls, reads, shown, reader, level_of_read, int(np.argmax(total != steps)), level
+            calls,
+            reads,
+            returned_elements,
+            read_of_element,
+            size_rank_of_read,
+            int(np.argmax(total != steps)),
+            size_rank_of_element,
         )
 
     start, finish = calls.start, calls.finish
-    first_add = np.full(elements, calls.horizon, np.int64)
-    np.minimum.at(first_add, added, start[adds])
+    first_add = np.full(element_count, calls.horizon, np.int64)
+    np.minimum.at(first_add, added_elements, start[adds])
     # Turns alternate between a level's adds and its reads. Compute the latest start up to each turn.
     turn = np.full(2 * len(steps), -1, np.int64)
-    in_some = level < len(steps)
-    np.maximum.at(turn, 2 * level[in_some], first_add[in_some])
-    np.maximum.at(turn, 2 * level_of_read + 1, start[reads])
+    in_some = size_rank_of_element < len(steps)
+    np.maximum.at(turn, 2 * size_rank_of_element[in_some], first_add[in_some])
+    np.maximum.at(turn, 2 * size_rank_of_read + 1, start[reads])
     moment = np.maximum.accumulate(turn)
-    missed = np.flatnonzero(moment[2 * level_of_read] >= finish[reads])
+    missed = np.flatnonzero(moment[2 * size_rank_of_read] >= finish[reads])
     if len(missed):
         one = int(reads[missed[0]])
-        before = 2 * int(level_of_read[missed[0]]) + 1
+        before = 2 * int(size_rank_of_read[missed[0]]) + 1
     else:
         # Each add of an element comes after the reads that do not show it.
-        after = np.where(level[added] > 0, moment[2 * level[added] - 1], -1)
+        after = np.where(
+            size_rank_of_element[added_elements] > 0, moment[2 * size_rank_of_element[added_elements] - 1], -1
+        )
         missed = np.flatnonzero(after >= finish[adds])
         if not len(missed):
             return None
         one = int(adds[missed[0]])
-        before = 2 * int(level[added[missed[0]]])
+        before = 2 * int(size_rank_of_element[added_elements[missed[0]]])
     cause_turn = int(np.flatnonzero(turn[:before] == moment[before - 1])[0])
     cause = int(np.flatnonzero(start == moment[before - 1])[0])
-    return _build_order_violation(calls, one, cause, reads[np.argmax(level_of_read == cause_turn // 2)])
+    return _build_order_violation(calls, one, cause, reads[np.argmax(size_rank_of_read == cause_turn // 2)])
 
 
-def _build_order_violation(calls: CallColumns, one: int, cause: int, read: int) -> Violation:
+def _build_order_violation(calls: CallColumns, earlier: int, later: int, read: int) -> Violation:
     """Build the violation for two set operations whose real-time order contradicts their results.
 
-    Operation `one` completed before `cause` began, but the results require `cause` to come first. If both are
-    adds, `read` is the read that proves this.
+    Operation `earlier` completed before `later` began, but the results require `later` to come first. If both
+    are adds, `read` is the read that proves this.
     """
-    text = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}"
-    first_is_add, cause_is_add = calls.mask_operations_by_function("add")[[one, cause]].tolist()
+    text = f"{calls.describe(earlier)}, and afterwards {calls.describe(later)}"
+    first_is_add, cause_is_add = calls.mask_operations_by_function("add")[[earlier, later]].tolist()
     if first_is_add and cause_is_add:
         text += f", but {calls.describe(read)}, which has the later element but not the earlier"
-        return calls.build_violation("Lost element", f"{text}.", [one, cause, read], read)
+        return calls.build_violation("Lost element", f"{text}.", [earlier, later, read], read)
     if first_is_add:
-        return calls.build_violation("Lost element", f"{text}, without that element.", [one, cause], cause)
+        return calls.build_violation(
+            "Lost element", f"{text}, without that element.", [earlier, later], later
+        )
     if cause_is_add:
-        return calls.build_violation("From the future", f"{text}.", [one, cause], one)
+        return calls.build_violation("From the future", f"{text}.", [earlier, later], earlier)
     return calls.build_violation(
-        "Lost element", f"{text}, which lacks an element of the earlier read.", [one, cause], cause
+        "Lost element", f"{text}, which lacks an element of the earlier read.", [earlier, later], later
     )
 
 
 def _check_unknown_and_duplicate_elements(
     calls: CallColumns,
     reads: Positions,
-    added: NDArray[np.int64],
-    shown: NDArray[np.int64],
-    reader: NDArray[np.int64],
-    elements: int,
+    added_elements: NDArray[np.int64],
+    returned_elements: NDArray[np.int64],
+    read_of_element: NDArray[np.int64],
+    element_count: int,
 ) -> Violation | None:
     """Return a violation if a read of the whole set has an element that was never added, or has one twice.
 
-    Elements are ids below `elements`, and `added` has those that were added. `shown` has the elements of all
-    `reads`, concatenated, and `reader` says which read each came from.
+    Elements are ids below `element_count`, and `added_elements` has those that were added.
+    `returned_elements` has the elements of all `reads`, concatenated, and `read_of_element` says which read
+    each came from.
     """
-    strange = np.flatnonzero(np.bincount(added, minlength=elements)[shown] == 0)
+    strange = np.flatnonzero(np.bincount(added_elements, minlength=element_count)[returned_elements] == 0)
     if len(strange):
-        at = int(reads[reader[strange[0]]])
+        at = int(reads[read_of_element[strange[0]]])
         element = [one for view in calls.results(reads) for one in view or ()][strange[0]]
         summary = f"{calls.describe(at)}, but no client added {describe.format_value_shortened(element)}."
         return calls.build_violation("From nowhere", summary, [at], at)
-    order = np.lexsort((shown, reader))
-    twice = np.flatnonzero((np.diff(shown[order]) == 0) & (np.diff(reader[order]) == 0))
+    order = np.lexsort((returned_elements, read_of_element))
+    twice = np.flatnonzero((np.diff(returned_elements[order]) == 0) & (np.diff(read_of_element[order]) == 0))
     if len(twice):
-        at = int(reads[reader[order[twice[0]]]])
+        at = int(reads[read_of_element[order[twice[0]]]])
         return calls.build_violation(
             "Shown twice", f"{calls.describe(at)}, which has an element twice.", [at], at
         )
@@ -332,23 +353,26 @@ def _check_unknown_and_duplicate_elements(
 def _build_incomparable_reads_violation(
     calls: CallColumns,
     reads: Positions,
-    shown: NDArray[np.int64],
-    reader: NDArray[np.int64],
-    level_of_read: NDArray[np.int64],
-    wrong: int,
-    level: NDArray[np.int64],
+    returned_elements: NDArray[np.int64],
+    read_of_element: NDArray[np.int64],
+    size_rank_of_read: NDArray[np.int64],
+    first_unnested_rank: int,
+    size_rank_of_element: NDArray[np.int64],
 ) -> Violation:
     """Build the violation for two reads of the whole set, each of which has an element that the other lacks.
 
-    `shown` has the elements of all `reads`, concatenated, and `reader` says which read each came from.
-    `level_of_read` ranks the reads by size, and `level` has the rank of the smallest read that shows each
-    element. `wrong` is the first rank at which the reads are not nested.
+    `returned_elements` has the elements of all `reads`, concatenated, and `read_of_element` says which read
+    each came from. `size_rank_of_read` ranks the reads by size, and `size_rank_of_element` has the rank of
+    the smallest read that shows each element. `first_unnested_rank` is the first rank at which the reads are
+    not nested.
     """
-    larger = int(np.argmax(level_of_read == wrong))
-    mine = shown[reader == larger]
-    outside = np.setdiff1d(np.flatnonzero(level <= wrong), mine)
-    where = np.flatnonzero(np.isin(shown, outside) & (level_of_read[reader] <= wrong))
-    smaller = int(reader[where[0]])
+    larger = int(np.argmax(size_rank_of_read == first_unnested_rank))
+    mine = returned_elements[read_of_element == larger]
+    outside = np.setdiff1d(np.flatnonzero(size_rank_of_element <= first_unnested_rank), mine)
+    where = np.flatnonzero(
+        np.isin(returned_elements, outside) & (size_rank_of_read[read_of_element] <= first_unnested_rank)
+    )
+    smaller = int(read_of_element[where[0]])
     one, other = int(reads[smaller]), int(reads[larger])
     summary = f"{calls.describe(one)}, and {calls.describe(other)}: each has an element that the other lacks."
     return calls.build_violation("Reads disagree", summary, [one, other], other)

@@ -43,8 +43,8 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     build_container_history,
     check_container_ignoring_order,
     check_empty_results,
-    find_earliest_empty_moments,
     find_fewest_elements_covering_period,
+    find_first_event_when_possibly_empty,
     find_possibly_empty_moments,
     shrink_counterexample_elements,
 )
@@ -70,25 +70,30 @@ def check_stack(calls: CallColumns) -> Violation | None:
     checked = check_container_ignoring_order(calls)
     if isinstance(checked, Violation):
         return checked
-    box, allowed = checked
-    nest = _LifoCheckResult.from_container(box)
-    if nest.stuck >= 0:
-        return _build_lifo_violation(box, nest)
-    if not len(nest.late):
+    container, may_be_empty = checked
+    lifo_result = _LifoCheckResult.from_container(container)
+    if lifo_result.stuck >= 0:
+        return _build_lifo_violation(container, lifo_result)
+    if not len(lifo_result.late):
         return None
-    return _check_missing_elements(box, nest) or _match_crashed_pops_to_missing_elements(box, nest, allowed)
+    return _check_missing_elements(container, lifo_result) or _match_crashed_pops_to_missing_elements(
+        container, lifo_result, may_be_empty
+    )
 
 
 def _is_certainly_non_linearizable(calls: CallColumns) -> bool:
     """Return whether the history is certainly not linearizable, without building an explanation."""
     try:
-        box = build_container_history(calls)
+        container = build_container_history(calls)
     except MonitorCannotDecide:
         return False
-    if isinstance(box, Violation) or check_empty_results(box, find_possibly_empty_moments(box)) is not None:
+    if (
+        isinstance(container, Violation)
+        or check_empty_results(container, find_possibly_empty_moments(container)) is not None
+    ):
         return True
-    nest = _LifoCheckResult.from_container(box)
-    return nest.stuck >= 0 or len(_find_lost_elements(box, nest)) > 0
+    lifo_result = _LifoCheckResult.from_container(container)
+    return lifo_result.stuck >= 0 or len(_find_lost_elements(container, lifo_result)) > 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,23 +125,23 @@ class _LifoCheckResult:
     """For each missing element, the turn whose stretch sets its deadline, or -1."""
 
     @classmethod
-    def from_container(cls, box: ContainerHistory) -> _LifoCheckResult:
-        """Check that the stack history `box` is last in, first out, and return the result.
+    def from_container(cls, container: ContainerHistory) -> _LifoCheckResult:
+        """Check that the stack history `container` is last in, first out, and return the result.
 
         Only elements that were certainly on the stack at some time take part: their push finished before
         their pop began. If any pop crashed, elements that were never returned are left out, because that pop
         may have removed them.
         """
-        elements = box.elements
+        elements = container.elements
         return cls.from_elements(
-            elements, elements.certainly_present & ~(elements.missing & (len(box.crashed) > 0))
+            elements, elements.certainly_present & ~(elements.missing & (len(container.crashed) > 0))
         )
 
     @classmethod
-    def from_elements(cls, elements: ElementLifetimes, certain: NDArray[np.bool_]) -> _LifoCheckResult:
-        which = np.flatnonzero(certain)
+    def from_elements(cls, elements: ElementLifetimes, is_included: NDArray[np.bool_]) -> _LifoCheckResult:
+        which = np.flatnonzero(is_included)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
-        late = np.flatnonzero(elements.missing & ~certain)
+        late = np.flatnonzero(elements.missing & ~is_included)
         late = late[np.argsort(elements.put_finish[late], kind="stable")]
         mine = elements.select(which)
         removed, first, last, stuck, deadline, reason = check_lifo_order(
@@ -146,95 +151,102 @@ class _LifoCheckResult:
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def find_elements_covering_checked_period(self, turn: int) -> list[int]:
+    def find_elements_covering_checked_period(self, step: int) -> list[int]:
         """Return the fewest elements that together kept the stack non-empty throughout one period.
 
-        The LIFO check examines one period in each step, and `turn` is the number of the step. Elements that
-        earlier steps removed from the history are not used.
+        The LIFO check examines one period in each step, and `step` is a step's number. Elements that earlier
+        steps removed from the history are not used.
         """
-        there = self.which[(self.removed < 0) | (self.removed >= turn)]
+        there = self.which[(self.removed < 0) | (self.removed >= step)]
         chosen, _ = find_fewest_elements_covering_period(
-            self.elements.select(there), int(self.first[turn]), int(self.last[turn])
+            self.elements.select(there), int(self.first[step]), int(self.last[step])
         )
         return [int(one) for one in there[chosen]]
 
 
-def _build_lifo_violation(box: ContainerHistory, nest: _LifoCheckResult) -> Violation:
+def _build_lifo_violation(container: ContainerHistory, lifo_result: _LifoCheckResult) -> Violation:
     """Build the violation for a stack history that is not last in, first out.
 
-    `nest` is the result of the failed check. It names a period in which the stack was never empty, although
-    no single element can have stayed at its bottom throughout.
+    `lifo_result` is the result of the failed check. It names a period in which the stack was never empty,
+    although no single element can have stayed at its bottom throughout.
     """
-    elements = box.elements
+    elements = container.elements
     chosen = shrink_counterexample_elements(
-        box, nest.find_elements_covering_checked_period(nest.stuck), [], _is_certainly_non_linearizable
+        container,
+        lifo_result.find_elements_covering_checked_period(lifo_result.stuck),
+        [],
+        _is_certainly_non_linearizable,
     )
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
         lower, upper = chosen
         summary = (
-            f"{box.describe_removal(lower)}, but {box.format_element(upper)} was above it: "
-            f"{box.describe_insertion(lower)}, then "
-            f"{box.describe_insertion(upper)}, and " + _describe_late_or_missing_pop(box, upper) + "."
+            f"{container.describe_removal(lower)}, but {container.format_element(upper)} was above it: "
+            f"{container.describe_insertion(lower)}, then "
+            f"{container.describe_insertion(upper)}, and "
+            + _describe_late_or_missing_pop(container, upper)
+            + "."
         )
     else:
-        names = ", ".join(box.format_element(one) for one in chosen[:SHOWN_MAX])
+        names = ", ".join(container.format_element(one) for one in chosen[:SHOWN_MAX])
         names += f" and {len(chosen) - SHOWN_MAX} more" if len(chosen) > SHOWN_MAX else ""
         first = min(chosen, key=lambda one: int(elements.put_finish[one]))
         last = max(chosen, key=lambda one: int(elements.take_start[one]))
-        until = box.describe_removal(last) if elements.take[last] >= 0 else "the end"
+        until = container.describe_removal(last) if elements.take[last] >= 0 else "the end"
         summary = (
             f"One after another, {names} were on the stack without "
-            f"a break from {box.describe_insertion(first)} until "
+            f"a break from {container.describe_insertion(first)} until "
             f"{until}; so one of them lay at the bottom, but none can have been pushed first and popped last."
         )
-    shown = box.find_insertions_and_removals(chosen)
-    return box.calls.build_violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
+    shown = container.find_insertions_and_removals(chosen)
+    return container.calls.build_violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
 
 
-def _describe_late_or_missing_pop(box: ContainerHistory, element: int) -> str:
-    if box.elements.take[element] < 0:
+def _describe_late_or_missing_pop(container: ContainerHistory, element: int) -> str:
+    if container.elements.take[element] < 0:
         return "no client popped it"
-    return f"it was popped only later: {box.describe_removal(element)}"
+    return f"it was popped only later: {container.describe_removal(element)}"
 
 
-def _find_lost_elements(box: ContainerHistory, nest: _LifoCheckResult) -> NDArray[np.int64]:
+def _find_lost_elements(container: ContainerHistory, lifo_result: _LifoCheckResult) -> NDArray[np.int64]:
     """Return the elements that must have left the stack, if there were too few pops to remove them all.
 
-    `nest.late` lists the elements that no pop returned, and `nest.deadline` says when each must have left.
-    Each needs a crashed pop that began before its deadline. If there are enough such pops, the result is
-    empty. Otherwise it has indices into `nest.late`, sorted by deadline, up to the first element for which no
-    pop is left.
+    `lifo_result.late` lists the elements that no pop returned, and `lifo_result.deadline` says when each must
+    have left. Each needs a crashed pop that began before its deadline. If there are enough such pops, the
+    result is empty. Otherwise it has indices into `lifo_result.late`, sorted by deadline, up to the first
+    element for which no pop is left.
     """
-    urgent = np.argsort(nest.deadline, kind="stable")
-    takers = np.searchsorted(box.crashed_start, nest.deadline[urgent])
-    short = np.flatnonzero((takers <= np.arange(len(urgent))) & (nest.deadline[urgent] < NEVER))
+    urgent = np.argsort(lifo_result.deadline, kind="stable")
+    takers = np.searchsorted(container.crashed_start, lifo_result.deadline[urgent])
+    short = np.flatnonzero((takers <= np.arange(len(urgent))) & (lifo_result.deadline[urgent] < NEVER))
     return urgent[: short[0] + 1] if len(short) else urgent[:0]
 
 
-def _check_missing_elements(box: ContainerHistory, nest: _LifoCheckResult) -> Violation | None:
+def _check_missing_elements(container: ContainerHistory, lifo_result: _LifoCheckResult) -> Violation | None:
     """Return a violation if more elements vanished from the stack than crashed pops can have removed."""
-    elements = box.elements
-    urgent = _find_lost_elements(box, nest)
+    elements = container.elements
+    urgent = _find_lost_elements(container, lifo_result)
     if not len(urgent):
         return None
-    turns = sorted({int(turn) for turn in nest.reason[urgent]})
-    around = [one for turn in turns for one in nest.find_elements_covering_checked_period(turn)]
-    crashed = box.find_crashed_removals_before(int(nest.deadline[urgent[-1]]) - 1)
-    missing = nest.late[urgent].tolist()
-    chosen = shrink_counterexample_elements(box, [*around, *missing], crashed, _is_certainly_non_linearizable)
+    turns = sorted({int(turn) for turn in lifo_result.reason[urgent]})
+    around = [one for turn in turns for one in lifo_result.find_elements_covering_checked_period(turn)]
+    crashed = container.find_crashed_removals_before(int(lifo_result.deadline[urgent[-1]]) - 1)
+    missing = lifo_result.late[urgent].tolist()
+    chosen = shrink_counterexample_elements(
+        container, [*around, *missing], crashed, _is_certainly_non_linearizable
+    )
     around, missing = [one for one in around if one in chosen], [one for one in missing if one in chosen]
     last = max(around, key=lambda one: int(elements.take_finish[one]))
     summary = (
-        f"{box.describe_removal(last)}, but {box.describe_missing_elements(missing, crashed)}. "
+        f"{container.describe_removal(last)}, but {container.describe_missing_elements(missing, crashed)}. "
         "Each was above it on the stack."
     )
-    shown = [*box.find_insertions_and_removals([*around, *missing]), *crashed]
-    return box.calls.build_violation("Lost element", summary, shown, int(elements.take[last]))
+    shown = [*container.find_insertions_and_removals([*around, *missing]), *crashed]
+    return container.calls.build_violation("Lost element", summary, shown, int(elements.take[last]))
 
 
 def _match_crashed_pops_to_missing_elements(
-    box: ContainerHistory, nest: _LifoCheckResult, allowed: NDArray[np.bool_]
+    container: ContainerHistory, lifo_result: _LifoCheckResult, may_be_empty: NDArray[np.bool_]
 ) -> Violation | None:
     """Check that the crashed pops can explain the missing elements of a stack.
 
@@ -242,21 +254,23 @@ def _match_crashed_pops_to_missing_elements(
     the elements that must leave first. Return None if that pairing is linearizable. Otherwise raise
     MonitorCannotDecide, because no other pairing is tried.
 
-    `box` is the stack's history, and `nest` says by when each missing element must have left. `allowed` is a
-    mask of the moments at which the stack may have been empty.
+    `container` is the stack's history, and `lifo_result` says by when each missing element must have left.
+    `may_be_empty` is a mask of the moments at which the stack may have been empty.
     """
-    elements, calls = box.elements, box.calls
-    chosen = find_earliest_empty_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
+    elements, calls = container.elements, container.calls
+    chosen = find_first_event_when_possibly_empty(
+        may_be_empty, calls.start[container.empty], calls.finish[container.empty]
+    )
     chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
-    pushed = elements.put_finish[nest.late]
-    deadline = np.minimum(nest.deadline, chosen[np.searchsorted(chosen, pushed, side="right")])
+    pushed = elements.put_finish[lifo_result.late]
+    deadline = np.minimum(lifo_result.deadline, chosen[np.searchsorted(chosen, pushed, side="right")])
     urgent = np.argsort(deadline, kind="stable")
-    given = box.crashed_start[: len(urgent)]
+    given = container.crashed_start[: len(urgent)]
     doubt = "the missing elements may have left in several ways"
     if (deadline[urgent[len(given) :]] < NEVER).any() or (given >= deadline[urgent[: len(given)]]).any():
         raise MonitorCannotDecide(doubt)
     left = elements.take_start.copy()
-    left[nest.late[urgent[: len(given)]]] = given
+    left[lifo_result.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
     if _LifoCheckResult.from_elements(explained, explained.certainly_present).stuck >= 0:
         raise MonitorCannotDecide(doubt)
@@ -373,31 +387,31 @@ def check_lifo_order(
 
 @njit(cache=True, nogil=True)
 def _set_pop_deadlines(
-    unsettled: Tree,
-    late_start: Moments,
-    late_finish: Moments,
+    without_deadline: Tree,
+    push_start: Moments,
+    push_finish: Moments,
     after: int,
     before: int,
-    deadline: Moments,
-    reason: NDArray[np.int64],
-    limit: int,
-    cause: int,
+    deadlines: Moments,
+    causing_steps: NDArray[np.int64],
+    deadline: int,
+    causing_step: int,
 ) -> None:
-    """Record that the missing elements pushed between `after` and `before` must have been popped by `limit`.
+    """Record that the missing elements pushed between `after` and `before` must be popped by `deadline`.
 
-    An element is missing if no pop returned it. The push of element e lasts from `late_start[e]` to
-    `late_finish[e]`, and needs only to overlap the interval.
+    An element is missing if no pop returned it. The push of element e lasts from `push_start[e]` to
+    `push_finish[e]`, and needs only to overlap the interval.
 
-    Only elements without a deadline are affected, which the segment tree `unsettled` holds. Each one is
-    removed from the tree, and gets `deadline[e] = limit` and `reason[e] = cause`.
+    Only elements without a deadline are affected, which the segment tree `without_deadline` holds. Each one
+    is removed from the tree, and gets `deadlines[e] = deadline` and `causing_steps[e] = causing_step`.
     """
-    first: int = np.searchsorted(late_finish, after, side="right")  # type: ignore[assignment]
+    first: int = np.searchsorted(push_finish, after, side="right")  # type: ignore[assignment]
     while True:
-        element = range_argmax(unsettled, first, len(late_start))
-        if element < 0 or late_start[element] >= before:
+        element = range_argmax(without_deadline, first, len(push_start))
+        if element < 0 or push_start[element] >= before:
             return
-        set_leaf_value(unsettled, element, NONE)
-        deadline[element], reason[element] = limit, cause
+        set_leaf_value(without_deadline, element, NONE)
+        deadlines[element], causing_steps[element] = deadline, causing_step
 
 
 # Earlier names.

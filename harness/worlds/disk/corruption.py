@@ -50,8 +50,8 @@ def misdirect(path: str, size: int) -> str | None:
     return f"the sector of byte {source} of {path} is at byte {target}"
 
 
-def _write_durably(file: int, at: int, data: bytes) -> None:
-    os.pwrite(file, data, at)
+def _write_durably(file: int, offset: int, data: bytes) -> None:
+    os.pwrite(file, data, offset)
     os.fsync(file)
 
 

@@ -92,9 +92,9 @@ class FileSystem:
         self._invalidate_node_ids()
         self.handlers: fuse.Handlers = {
             fuse.LOOKUP: self._look_up_name,
-            fuse.GETATTR: lambda request: self._get_file(request.node).encode_attributes(),
+            fuse.GETATTR: lambda request: self._get_file(request.inode).encode_attributes(),
             fuse.SETATTR: self._set_attributes,
-            fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.node).path())),
+            fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.inode).path())),
             fuse.SYMLINK: self._make_symlink,
             fuse.MKNOD: self._handle_mknod,
             fuse.MKDIR: self._make_directory,
@@ -107,11 +107,11 @@ class FileSystem:
             fuse.READ: self._read_file,
             fuse.WRITE: self.write,
             fuse.RELEASE: self._close_file,
-            fuse.FSYNC: self._sync_file,
+            fuse.FSYNC: self._handle_fsync,
             fuse.OPENDIR: self._open_directory,
             fuse.READDIR: self._read_directory,
             fuse.RELEASEDIR: self._close_directory,
-            fuse.FSYNCDIR: self._sync_file,
+            fuse.FSYNCDIR: self._handle_fsync,
             fuse.CREATE: self._create_and_open_file,
             fuse.FALLOCATE: self._fallocate,
         }
@@ -128,12 +128,12 @@ class FileSystem:
 
     def lose_unsynced_changes(self, random: Random) -> None:
         """Roll the directory back to a state that a power cut could leave. No file may be open."""
-        some = random.random() < 0.5
+        may_keep_some = random.random() < 0.5
         for file in self._files.values():
             if file.content and file.names:
                 with self._open_backing_file(file) as handle:
-                    file.content.lose_unsynced_changes(handle, random, some)
-        self._names.lose_unsynced_changes(random, some)
+                    file.content.lose_unsynced_changes(handle, random, may_keep_some)
+        self._names.lose_unsynced_changes(random, may_keep_some)
         self._invalidate_node_ids()
 
     def make_all_durable(self) -> None:
@@ -144,26 +144,26 @@ class FileSystem:
         self._names.sync(self._names.number)
         self._invalidate_node_ids()
 
-    def sync(self, node: int, until: float) -> None:
-        """Make a file's writes up to the time `until` durable, as fsync does. `node` is the file's FUSE node
-        id.
+    def sync_file(self, inode: int, written_up_to: float) -> None:
+        """Make a file's writes up to the time `written_up_to` durable, as fsync does. `inode` is the file's
+        FUSE node id.
 
         Directory operations on the file, such as its creation or renaming, become durable too.
         """
-        file = self._get_file(node)
-        file.content.sync(until)
+        file = self._get_file(inode)
+        file.content.sync(written_up_to)
         self._names.sync(file.last)
 
-    def mark_unsynced_as_lost(self, node: int) -> None:
+    def mark_unsynced_as_lost(self, inode: int) -> None:
         """Record that an fsync of a file failed, so that a power cut will undo the file's unsynced writes.
 
-        `node` is the file's FUSE node id.
+        `inode` is the file's FUSE node id.
         """
-        self._get_file(node).content.mark_unsynced_as_lost()
+        self._get_file(inode).content.mark_unsynced_as_lost()
 
-    def _get_file(self, node: int) -> _File:
+    def _get_file(self, inode: int) -> _File:
         try:
-            return self._files[node]
+            return self._files[inode]
         except KeyError:
             raise OSError(errno.ESTALE, "the file was deleted") from None
 
@@ -174,13 +174,13 @@ class FileSystem:
 
     # --- Names
 
-    def _parse_directory_entry(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
+    def _parse_directory_entry(self, request: Request, name_offset: int = 0) -> tuple[_File, str, str]:
         """Return the parent directory, name and path of the directory entry that a FUSE request refers to.
 
-        `start` is the offset of the name in the request's body.
+        `name_offset` is the offset of the name in the request's body.
         """
-        directory = self._get_file(request.node)
-        name = _decode_name(request.body, start)
+        directory = self._get_file(request.inode)
+        name = _decode_name(request.body, name_offset)
         return directory, name, f"{directory.path()}/{name}"
 
     def _find_entry(self, directory: _File, name: str) -> tuple[_File, bytes]:
@@ -299,10 +299,10 @@ class FileSystem:
 
         return recreate_directory
 
-    def _rename(self, request: Request, start: int = _RENAME.size) -> bytes:
-        directory, name, path = self._parse_directory_entry(request, start)
+    def _rename(self, request: Request, name_offset: int = _RENAME.size) -> bytes:
+        directory, name, path = self._parse_directory_entry(request, name_offset)
         target = self._get_file(_RENAME.unpack_from(request.body)[0])
-        new = _decode_name(request.body, start + len(os.fsencode(name)) + 1)
+        new = _decode_name(request.body, name_offset + len(os.fsencode(name)) + 1)
         there = f"{target.path()}/{new}"
         moved, _ = self._find_entry(directory, name)
         back: Callable[[], object] | None = None
@@ -347,7 +347,7 @@ class FileSystem:
                 file.handle = -1
 
     def _open_file(self, request: Request) -> bytes:
-        file = self._get_file(request.node)
+        file = self._get_file(request.inode)
         with self._open_backing_file(file):
             file.opened += 1
         return _OPENED.pack(file.number, 0, 0)
@@ -357,10 +357,10 @@ class FileSystem:
         (mode,) = _CREATE.unpack_from(request.body)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
         file, entry = self._record_creation(request, directory, name, path)
-        return entry + self._open_file(request._replace(node=file.number))
+        return entry + self._open_file(request._replace(inode=file.number))
 
     def _close_file(self, request: Request) -> bytes:
-        file = self._get_file(request.node)
+        file = self._get_file(request.inode)
         file.opened -= 1
         if not file.opened:
             os.close(file.handle)
@@ -375,14 +375,14 @@ class FileSystem:
 
     def _read_file(self, request: Request) -> bytes:
         _, offset, size = _READ.unpack_from(request.body)
-        return os.pread(self._get_file(request.node).handle, size, offset)
+        return os.pread(self._get_file(request.inode).handle, size, offset)
 
     def write(self, request: Request, bytes_max: int | None = None) -> bytes:
         """Handle a WRITE request. `bytes_max` limits the bytes written, to simulate a short write on a full
         disk."""
         offset, size = _WRITE.unpack_from(request.body)
         size = size if bytes_max is None else min(size, bytes_max)
-        file = self._get_file(request.node)
+        file = self._get_file(request.inode)
         file.content.record_write(file.handle, offset, size)
         written = os.pwrite(file.handle, request.body[_WRITE.size : _WRITE.size + size], offset)
         return _WRITTEN.pack(written, 0)
@@ -390,7 +390,7 @@ class FileSystem:
     def _fallocate(self, request: Request) -> bytes:
         """Handle a FALLOCATE request by extending the file. No space is reserved."""
         offset, length, mode = _ALLOCATE.unpack_from(request.body)
-        file = self._get_file(request.node)
+        file = self._get_file(request.inode)
         if mode:
             raise OSError(errno.EOPNOTSUPP, "fallocate modes are not supported")
         if os.fstat(file.handle).st_size < offset + length:
@@ -398,13 +398,13 @@ class FileSystem:
             os.ftruncate(file.handle, offset + length)
         return b""
 
-    def _sync_file(self, request: Request) -> bytes:
-        self.sync(request.node, time.monotonic())
+    def _handle_fsync(self, request: Request) -> bytes:
+        self.sync_file(request.inode, time.monotonic())
         return b""
 
     def _set_attributes(self, request: Request) -> bytes:
         wanted, size, accessed, changed, a_rest, m_rest, mode, uid, gid = _SETATTR.unpack_from(request.body)
-        file = self._get_file(request.node)
+        file = self._get_file(request.inode)
         if wanted & fuse.SET_SIZE:
             with self._open_backing_file(file) as handle:
                 file.content.record_resize(handle, size)
@@ -433,14 +433,14 @@ class FileSystem:
         return _OPENED.pack(handle, 0, 0)
 
     def _read_directory(self, request: Request) -> bytes:
-        handle, start, room = _READ.unpack_from(request.body)
+        handle, start, bytes_max = _READ.unpack_from(request.body)
         if start == 0:
-            with os.scandir(self._get_file(request.node).path()) as entries:
+            with os.scandir(self._get_file(request.inode).path()) as entries:
                 self._listings[handle] = [
                     (entry.name, entry.inode(), entry.stat(follow_symlinks=False).st_mode)
                     for entry in entries
                 ]
-        return fuse.encode_directory(self._listings[handle], start, room)
+        return fuse.encode_directory(self._listings[handle], start, bytes_max)
 
     def _close_directory(self, request: Request) -> bytes:
         del self._listings[_HANDLE.unpack_from(request.body)[0]]

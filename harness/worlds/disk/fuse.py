@@ -91,7 +91,8 @@ def why_unavailable() -> str | None:
 class Request(NamedTuple):
     """A FUSE request from the kernel."""
 
-    node: int
+    inode: int
+    """The FUSE node id of the file that the request is about."""
     uid: int
     gid: int
     body: memoryview
@@ -144,19 +145,19 @@ class Session:
             length = os.readv(self.device, [self._buffer])
         except OSError as error:
             return error.errno in (errno.ENOENT, errno.EAGAIN, errno.EINTR)  # no request, or it was aborted
-        _, kind, unique, node, uid, gid, _, _, _ = _REQUEST.unpack_from(self._buffer)
-        if kind in _UNANSWERED:
+        _, opcode, request_id, inode, uid, gid, _, _, _ = _REQUEST.unpack_from(self._buffer)
+        if opcode in _UNANSWERED:
             return True
         body = memoryview(self._buffer)[_REQUEST.size : length]
-        if kind == _INTERRUPT:
+        if opcode == _INTERRUPT:
             if (interrupted := int.from_bytes(body[:8], sys.byteorder)) in self._held:
                 self._respond(interrupted, self._held.pop(interrupted))
-        elif kind == _INIT:
-            self._respond(unique, lambda: _encode_init_response(body))
-        elif kind in self._handlers:
-            self._respond(unique, lambda: self._handlers[kind](Request(node, uid, gid, body)))
+        elif opcode == _INIT:
+            self._respond(request_id, lambda: _encode_init_response(body))
+        elif opcode in self._handlers:
+            self._respond(request_id, lambda: self._handlers[opcode](Request(inode, uid, gid, body)))
         else:
-            self._send(unique, b"", errno.ENOSYS)
+            self._send(request_id, b"", errno.ENOSYS)
         return True
 
     def run_due_callbacks(self) -> float | None:
@@ -169,33 +170,33 @@ class Session:
             heapq.heappop(self._later)[2]()
         return None
 
-    def call_later(self, seconds: float, do: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
         """Schedule a callback for `run_due_callbacks` to run after `seconds`, unless the session ends
         first."""
-        heapq.heappush(self._later, (time.monotonic() + seconds, next(self._order), do))
+        heapq.heappush(self._later, (time.monotonic() + seconds, next(self._order), callback))
 
     def release_held_responses(self) -> None:
         """Send the responses that were delayed without a limit."""
         held, self._held = self._held, {}
-        for unique, finish in held.items():
-            self._respond(unique, finish)
+        for request_id, finish in held.items():
+            self._respond(request_id, finish)
 
-    def _respond(self, unique: int, give: Callable[[], bytes | DelayedResponse]) -> None:
+    def _respond(self, request_id: int, build_response: Callable[[], bytes | DelayedResponse]) -> None:
         try:
-            answer = give()
+            answer = build_response()
         except OSError as error:
-            self._send(unique, b"", error.errno or errno.EIO)
+            self._send(request_id, b"", error.errno or errno.EIO)
             return
         if not isinstance(answer, DelayedResponse):
-            self._send(unique, answer)
+            self._send(request_id, answer)
         elif answer.seconds == math.inf:
-            self._held[unique] = answer.finish
+            self._held[request_id] = answer.finish
         else:
-            self.call_later(answer.seconds, partial(self._respond, unique, answer.finish))
+            self.call_later(answer.seconds, partial(self._respond, request_id, answer.finish))
 
-    def _send(self, unique: int, body: bytes, error: int = 0) -> None:
+    def _send(self, request_id: int, body: bytes, error: int = 0) -> None:
         with suppress(OSError):  # the request was aborted
-            os.write(self.device, _ANSWER.pack(_ANSWER.size + len(body), -error, unique) + body)
+            os.write(self.device, _ANSWER.pack(_ANSWER.size + len(body), -error, request_id) + body)
 
 
 def _encode_init_response(body: memoryview) -> bytes:
@@ -212,23 +213,27 @@ def is_request_for_write_access(request: Request) -> bool:
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
 
 
-def encode_attributes(status: os.stat_result, hidden: int) -> bytes:
+def encode_attributes(status: os.stat_result, hidden_links: int) -> bytes:
     """Encode a file's `status` as the response to a GETATTR or SETATTR request.
 
-    `hidden` is subtracted from the link count. It counts the hard links that exist only to undo removals.
+    `hidden_links` is subtracted from the link count. It counts the hard links that exist only to undo
+    removals.
     """
-    return _VALIDITY.pack(_VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden)
+    return _VALIDITY.pack(_VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden_links)
 
 
-def encode_entry(node: int, status: os.stat_result, hidden: int) -> bytes:
+def encode_entry(inode: int, status: os.stat_result, hidden_links: int) -> bytes:
     """Encode the response to LOOKUP, or to a request that creates a directory entry.
 
-    `node` is the file's FUSE node id. `hidden` is subtracted from the link count, as in `encode_attributes`.
+    `inode` is the file's FUSE node id. `hidden_links` is subtracted from the link count, as in
+    `encode_attributes`.
     """
-    return _ENTRY.pack(node, 0, _VALID_SECONDS, _VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden)
+    return _ENTRY.pack(inode, 0, _VALID_SECONDS, _VALID_SECONDS, 0, 0) + _pack_attributes(
+        status, hidden_links
+    )
 
 
-def _pack_attributes(status: os.stat_result, hidden: int) -> bytes:
+def _pack_attributes(status: os.stat_result, hidden_links: int) -> bytes:
     seconds, nanoseconds = zip(
         *(divmod(at, 10**9) for at in (status.st_atime_ns, status.st_mtime_ns, status.st_ctime_ns)),
         strict=True,
@@ -240,7 +245,7 @@ def _pack_attributes(status: os.stat_result, hidden: int) -> bytes:
         *seconds,
         *nanoseconds,
         status.st_mode,
-        status.st_nlink - hidden,
+        status.st_nlink - hidden_links,
         status.st_uid,
         status.st_gid,
         0,
@@ -249,28 +254,28 @@ def _pack_attributes(status: os.stat_result, hidden: int) -> bytes:
     )
 
 
-def encode_directory(entries: list[tuple[str, int, int]], start: int, room: int) -> bytes:
+def encode_directory(entries: list[tuple[str, int, int]], start: int, bytes_max: int) -> bytes:
     """Encode the response to a READDIR request.
 
-    It lists the (name, inode, mode) `entries` from the index `start` on, as many as fit in `room` bytes.
+    It lists the (name, inode, mode) `entries` from the index `start` on, as many as fit in `bytes_max` bytes.
     """
     found = bytearray()
     for position, (name, inode, mode) in enumerate(entries[start:], start + 1):
         encoded = os.fsencode(name)
         size = _DIRECTORY_ENTRY.size + len(encoded)
         padding = -size % 8
-        if len(found) + size + padding > room:
+        if len(found) + size + padding > bytes_max:
             break
         found += _DIRECTORY_ENTRY.pack(inode, position, len(encoded), mode >> 12) + encoded + bytes(padding)
     return bytes(found)
 
 
-def encode_statfs(status: os.statvfs_result, free: bool) -> bytes:
-    """Encode the response to STATFS. If `free` is false, report that no blocks are free."""
+def encode_statfs(status: os.statvfs_result, has_free_space: bool) -> bytes:
+    """Encode the response to STATFS. If `has_free_space` is false, report that no blocks are free."""
     return _STATFS.pack(
         status.f_blocks,
-        status.f_bfree if free else 0,
-        status.f_bavail if free else 0,
+        status.f_bfree if has_free_space else 0,
+        status.f_bavail if has_free_space else 0,
         status.f_files,
         status.f_ffree,
         status.f_bsize,

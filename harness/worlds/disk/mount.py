@@ -68,7 +68,7 @@ class Disk:
         self._path = os.path.abspath(directory)
         self._random = Random()
         self._condition = "ordinary"
-        self._trap: _CrashPoint | None = None
+        self._crash_point: _CrashPoint | None = None
         self.has_no_power = False
         """Whether a crash point has cut the power. `lose_unsynced_changes` resets it."""
         self.was_written = False
@@ -77,8 +77,10 @@ class Disk:
         self._mounted = False
         self._filesystem = FileSystem()
         self._handlers = {
-            **{kind: self._make_fault_injecting_handler(kind) for kind in self._filesystem.handlers},
-            fuse.STATFS: lambda request: fuse.encode_statfs(os.statvfs("."), free=self._condition != "full"),
+            **{opcode: self._make_fault_injecting_handler(opcode) for opcode in self._filesystem.handlers},
+            fuse.STATFS: lambda request: fuse.encode_statfs(
+                os.statvfs("."), has_free_space=self._condition != "full"
+            ),
         }
         self._session: fuse.Session | None = None
         self._poll = select.poll()
@@ -141,10 +143,10 @@ class Disk:
             self._mounted = False
             linux.unmount(self._path)
 
-    def _call_on_thread(self, do: Callable[[], None]) -> None:
+    def _call_on_thread(self, function: Callable[[], None]) -> None:
         """Run a function on the disk's thread, wait for it, and re-raise its exception."""
         done: SimpleQueue[Exception | None] = SimpleQueue()
-        self._calls.put((do, done))
+        self._calls.put((function, done))
         os.write(self._wake, b".")
         if (error := done.get()) is not None:
             raise error
@@ -166,9 +168,9 @@ class Disk:
             ready = [descriptor for descriptor, _ in self._poll.poll(None if left is None else 1000 * left)]
             if self._woken in ready:
                 os.read(self._woken, 1)
-                do, done = self._calls.get()
+                function, done = self._calls.get()
                 try:
-                    do()
+                    function()
                 except Exception as error:
                     done.put(error)
                 else:
@@ -181,7 +183,7 @@ class Disk:
 
     def _mount(self) -> None:
         self._abort_fuse_session()
-        self._trap = None
+        self._crash_point = None
         os.chdir(self._path)  # before mounting, so that this thread sees the backing directory
         self._session = fuse.Session(self._path, self._handlers)
         self._poll.register(self._session.device, select.POLLIN)
@@ -207,35 +209,34 @@ class Disk:
         if condition != "stalled" and self._session is not None:
             self._session.release_held_responses()
 
-    def _store_crash_point(self, trap: _CrashPoint | None) -> None:
-        self._trap = trap
+    def _store_crash_point(self, crash_point: _CrashPoint | None) -> None:
+        self._crash_point = crash_point
 
-    def _trigger_crash_point(self, trap: _CrashPoint) -> None:
-        """Cut the power for the crash point `trap`. Do nothing if it has already fired or was cleared."""
-        if self._trap is trap:
-            self._trap = None
-            trap.cut()
+    def _trigger_crash_point(self, crash_point: _CrashPoint) -> None:
+        """Cut the power for `crash_point`. Do nothing if it has already fired or was cleared."""
+        if self._crash_point is crash_point:
+            self._crash_point = None
+            crash_point.cut()
 
-    def _make_fault_injecting_handler(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
-        """Return a handler for FUSE requests with the opcode `kind` that simulates the disk's current
-        fault."""
-        handler = self._filesystem.handlers[kind]
+    def _make_fault_injecting_handler(self, opcode: int) -> Callable[[Request], bytes | DelayedResponse]:
+        """Return a handler for FUSE requests with `opcode` that simulates the disk's current fault."""
+        handler = self._filesystem.handlers[opcode]
         special = {
             fuse.OPEN: self._handle_open,
             fuse.WRITE: self._handle_write,
             fuse.FSYNC: self._handle_fsync,
             fuse.FSYNCDIR: self._handle_fsync,
         }
-        if kind in special:
-            return special[kind]
-        if kind not in _CHANGES:
+        if opcode in special:
+            return special[opcode]
+        if opcode not in _CHANGES:
             return handler
 
         def handle_modification(request: Request) -> bytes | DelayedResponse:
-            self.was_written |= kind in _MAKES
+            self.was_written |= opcode in _MAKES
             if self._condition == "read-only":
                 raise OSError(errno.EROFS, "the disk is read-only")
-            if self._condition == "full" and kind in _MAKES:
+            if self._condition == "full" and opcode in _MAKES:
                 raise OSError(errno.ENOSPC, "the disk is full")
             return handler(request)
 
@@ -259,26 +260,26 @@ class Disk:
 
     def _handle_fsync(self, request: Request) -> bytes | DelayedResponse:
         if self._condition == "failing":
-            self._filesystem.mark_unsynced_as_lost(request.node)
+            self._filesystem.mark_unsynced_as_lost(request.inode)
             raise OSError(errno.EIO, "the disk has failed to write")
-        began, trap, seconds = time.monotonic(), self._trap, 0.0
+        began, crash_point, seconds = time.monotonic(), self._crash_point, 0.0
         if self._condition == "slow" and self._random.random() < 0.5:
             seconds = self._random.uniform(0, SLOW_SECONDS)
         elif self._condition == "stalled":
             seconds = math.inf
-        if trap is not None and trap.step == "written":
+        if crash_point is not None and crash_point.step == "written":
             seconds += UNDER_WAY_SECONDS
 
         def finish_fsync() -> bytes:
-            if trap is not None and trap.step == "written":
-                self._trigger_crash_point(trap)
+            if crash_point is not None and crash_point.step == "written":
+                self._trigger_crash_point(crash_point)
             if self.has_no_power:
                 return b""  # the process is already dead
-            self._filesystem.sync(request.node, began)
-            if trap is not None and trap.step == "synced":
-                self._trigger_crash_point(trap)
-            elif trap is not None and self._session is not None:
-                self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(trap))
+            self._filesystem.sync_file(request.inode, began)
+            if crash_point is not None and crash_point.step == "synced":
+                self._trigger_crash_point(crash_point)
+            elif crash_point is not None and self._session is not None:
+                self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(crash_point))
             return b""
 
         return DelayedResponse(seconds, finish_fsync) if seconds else finish_fsync()

@@ -56,26 +56,26 @@ class UnsyncedWrites:
         self._dropped: list[_WriteUndoRecord] = []
         """The changes that a failed fsync has dropped."""
 
-    def record_write(self, file: int, offset: int, length: int) -> None:
+    def record_write(self, descriptor: int, offset: int, length: int) -> None:
         """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
-        size = os.fstat(file).st_size
-        before = os.pread(file, length, offset) if offset < size else b""
+        size = os.fstat(descriptor).st_size
+        before = os.pread(descriptor, length, offset) if offset < size else b""
         self._add_undo_record(offset, length, before, size)
 
-    def record_resize(self, file: int, length: int) -> None:
+    def record_resize(self, descriptor: int, length: int) -> None:
         """Save what is needed to undo a change of the file's size to `length`. Call this before resizing."""
-        size = os.fstat(file).st_size
+        size = os.fstat(descriptor).st_size
         start, before = length, b""
         if length < size:
             with suppress(OSError):  # only a hole is cut off
-                start = os.lseek(file, length, os.SEEK_DATA)
-                before = os.pread(file, size - start, start)
+                start = os.lseek(descriptor, length, os.SEEK_DATA)
+                before = os.pread(descriptor, size - start, start)
         self._add_undo_record(start, 0, before, size)
 
-    def _add_undo_record(self, offset: int, length: int, before: bytes, size: int) -> None:
+    def _add_undo_record(self, offset: int, length: int, old_bytes: bytes, old_size: int) -> None:
         now = time.monotonic()
         self._commit_expired_changes(now)
-        self._changes.append(_WriteUndoRecord(now, offset, length, before, size))
+        self._changes.append(_WriteUndoRecord(now, offset, length, old_bytes, old_size))
 
     def _commit_expired_changes(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
@@ -107,48 +107,49 @@ class UnsyncedWrites:
     def __bool__(self) -> bool:
         return bool(self._changes or self._dropped)
 
-    def lose_unsynced_changes(self, file: int, random: Random, some: bool = True) -> None:
+    def lose_unsynced_changes(self, descriptor: int, random: Random, may_keep_some: bool = True) -> None:
         """Roll the file back to a state that a power cut could leave.
 
-        If `some` is true, a random part of the unsynced changes survives. Otherwise all of them are lost.
+        If `may_keep_some` is true, a random part of the unsynced changes survives. Otherwise all of them are
+        lost.
         """
         self._commit_expired_changes(time.monotonic())
-        survivors = random.randrange(len(self._changes) + 1) if some else 0
+        survivors = random.randrange(len(self._changes) + 1) if may_keep_some else 0
         while len(self._changes) > survivors:
             change = self._changes.pop()
-            written = os.pread(file, change.length, change.offset)
-            os.ftruncate(file, change.size)
-            _write_all_at(file, change.before, change.offset)
-            if some and len(self._changes) == survivors and random.random() < 0.5:
-                _apply_torn_write(file, change, written, random)
+            written = os.pread(descriptor, change.length, change.offset)
+            os.ftruncate(descriptor, change.size)
+            _write_all_at(descriptor, change.before, change.offset)
+            if may_keep_some and len(self._changes) == survivors and random.random() < 0.5:
+                _apply_torn_write(descriptor, change, written, random)
         self.sync(float("inf"))  # the survivors are durable
         for change in reversed(self._dropped):
             # Later writes stay, and so does the length that they gave the file.
-            room = max(0, min(change.length, os.fstat(file).st_size - change.offset))
-            _write_all_at(file, change.before.ljust(room, b"\0")[:room], change.offset)
+            room = max(0, min(change.length, os.fstat(descriptor).st_size - change.offset))
+            _write_all_at(descriptor, change.before.ljust(room, b"\0")[:room], change.offset)
         self._dropped.clear()
 
 
-def _apply_torn_write(file: int, change: _WriteUndoRecord, written: bytes, random: Random) -> None:
+def _apply_torn_write(descriptor: int, change: _WriteUndoRecord, written: bytes, random: Random) -> None:
     """Simulate a torn write, by writing only a random part of the bytes `written` to the file.
 
     `change` gives the write's offset and the file's previous size. An append keeps a prefix of its bytes. An
     overwrite keeps a random subset of its sectors.
     """
     if change.offset + len(written) > change.size:
-        _write_all_at(file, written[: random.randrange(len(written) + 1)], change.offset)
+        _write_all_at(descriptor, written[: random.randrange(len(written) + 1)], change.offset)
         return
     begin = 0
     while begin < len(written):
         end = begin + SECTOR_BYTES - (change.offset + begin) % SECTOR_BYTES
         if random.random() < 0.5:
-            _write_all_at(file, written[begin:end], change.offset + begin)
+            _write_all_at(descriptor, written[begin:end], change.offset + begin)
         begin = end
 
 
-def _write_all_at(file: int, data: bytes, offset: int) -> None:
+def _write_all_at(descriptor: int, data: bytes, offset: int) -> None:
     while data:
-        written = os.pwrite(file, data, offset)
+        written = os.pwrite(descriptor, data, offset)
         data, offset = data[written:], offset + written
 
 
@@ -190,13 +191,13 @@ class DirectoryJournal:
         while self._steps and self._steps[0].number <= until:
             self._commit_oldest_change()
 
-    def lose_unsynced_changes(self, random: Random, some: bool = True) -> None:
+    def lose_unsynced_changes(self, random: Random, may_keep_some: bool = True) -> None:
         """Undo unsynced directory operations, newest first, as a power cut does.
 
-        If `some` is true, a random number of them is undone. Otherwise all of them are.
+        If `may_keep_some` is true, a random number of them is undone. Otherwise all of them are.
         """
         self._commit_expired_changes(time.monotonic())
-        survivors = random.randrange(len(self._steps) + 1) if some else 0
+        survivors = random.randrange(len(self._steps) + 1) if may_keep_some else 0
         while len(self._steps) > survivors:
             self._steps.pop().undo()
         self.sync(self.number)

@@ -69,41 +69,41 @@ class WriteTracker:
         self._on_violation = on_violation
         self._accounts: defaultdict[Hashable, _TrackedWrite] = defaultdict(_TrackedWrite)
 
-    def record_request(self, change: Hashable) -> None:
-        """Record that a node received a request for the write `change`.
+    def record_request(self, write: Hashable) -> None:
+        """Record that a node received a request for `write`.
 
         Call this in the context of the connection on which the request arrived, because that context
         identifies the client operation.
         """
-        account = self._accounts[change]
-        account.requests += 1
+        tracked_write = self._accounts[write]
+        tracked_write.requests += 1
         if (attempt := ATTEMPT.get()) is not None:
-            account.attempts.append(attempt)
-            attempt.on_fail.append(partial(self._check_failed_writes_had_no_effect, account))
+            tracked_write.attempts.append(attempt)
+            attempt.on_fail.append(partial(self._check_failed_writes_had_no_effect, tracked_write))
 
-    def record_internal_request(self, change: Hashable) -> None:
+    def record_system_write_request(self, write: Hashable) -> None:
         """Record a request that the system makes by itself, on behalf of no client operation."""
-        self._accounts[change].requests += 1
+        self._accounts[write].requests += 1
 
-    def record_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
-        """Record that a node applied the write `change`.
+    def record_effect(self, write: Hashable, effect: Hashable, description: str) -> None:
+        """Record that a node applied `write`.
 
         `effect` identifies this application of the write. All replicas that apply the same request must pass
         an equal value, so that it counts only once. `description` is shown if a violation is reported.
         """
-        account = self._accounts.get(change)
-        if account is not None and effect not in account.effects:
-            account.effects[effect] = description
-            self._check_failed_writes_had_no_effect(account)
+        tracked_write = self._accounts.get(write)
+        if tracked_write is not None and effect not in tracked_write.effects:
+            tracked_write.effects[effect] = description
+            self._check_failed_writes_had_no_effect(tracked_write)
 
-    def _check_failed_writes_had_no_effect(self, account: _TrackedWrite) -> None:
-        if not account.effects:
+    def _check_failed_writes_had_no_effect(self, tracked_write: _TrackedWrite) -> None:
+        if not tracked_write.effects:
             return
-        failed = [one.completion for one in account.attempts if one.has_failed and one.completion]
-        if failed and len(account.effects) > account.requests - len(failed):
+        failed = [one.completion for one in tracked_write.attempts if one.has_failed and one.completion]
+        if failed and len(tracked_write.effects) > tracked_write.requests - len(failed):
             *others, last = failed
             alike = f" (or one of {len(others)} other failed operations with an equal request)" * bool(others)
-            *_, effect = account.effects.values()
+            *_, effect = tracked_write.effects.values()
             self._on_violation(f"{INVARIANT}: {_describe_failed_operation(last)}{alike}, but {effect}")
 
 

@@ -59,7 +59,7 @@ def test_an_equal_request_that_did_not_fail_explains_one_effect(other):
     ledger = WriteTracker(found.append)
     complete(request(ledger, "x"), "fail")
     if other == "own":
-        ledger.record_internal_request("x")
+        ledger.record_system_write_request("x")
     elif other == "open":
         request(ledger, "x")
     else:

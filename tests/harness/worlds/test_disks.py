@@ -200,7 +200,7 @@ def test_what_is_old_the_kernel_has_written_by_itself(file: int, monkeypatch: py
     assert Path("file").read_bytes() == b"old"
     names = DirectoryJournal()
     names.add(Path("file").unlink)
-    names.lose_unsynced_changes(Random(1), some=False)
+    names.lose_unsynced_changes(Random(1), may_keep_some=False)
     assert Path("file").exists()
 
 
