@@ -50,8 +50,10 @@ def match_initial_keys(initial: Mapping[Any, Any], history_keys: Collection[Any]
     """Return a copy of the map `initial`, with its keys converted to match `history_keys`.
 
     `initial` may come from JSON, whose keys are always strings. So `{"1": 5}` becomes `{1: 5}` if the history
-    uses the key 1 and not "1". A key is left alone if converting it would create a duplicate. Raises
-    NotARegister for a key that the history lacks.
+    has the key 1 and not "1".
+
+    Raises NotARegister for a key that matches none of `history_keys`. That includes "1" in this example if
+    `initial` also has the key 1, because it is then not converted.
     """
     found = {}
     for name, value in initial.items():

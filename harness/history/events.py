@@ -442,9 +442,16 @@ def _has_key_value_pairs(table: EventTable, is_client_event: list[bool]) -> bool
 
 
 def _split_key_value_pairs(table: EventTable, invocation_positions: list[int]) -> None:
-    """Split each `[key value]` tuple into the event's key and value, in place. Raises BrokenHistory.
+    """Move the key out of each event's `[key value]` tuple, in place: `["x" 5]` becomes key "x" and value 5.
 
-    It is enough if either the invocation or the completion of an operation has the tuple.
+    Nemesis events, and events that already have a key, are skipped. `invocation_positions` has the position
+    of each completion's invocation. These events need no tuple:
+
+    - an invocation whose value is nil, or whose operation failed. It gets its completion's key, if any;
+    - a `fail` or `info` completion. It gets its invocation's key, even if its own tuple has another;
+    - an `ok` completion whose value is not a list, if its invocation has a key. It gets that key.
+
+    Raises BrokenHistory for any other event without a tuple.
     """
     failed = {begun for begun, type_ in zip(invocation_positions, table.type, strict=True) if type_ == "fail"}
     for at, value in enumerate(table.value):
@@ -471,10 +478,11 @@ def _is_result_without_key(table: EventTable, completion: int, invocation: int) 
 
 
 def _reclassify_ok_events_returning_false(table: EventTable, invocation_positions: list[int]) -> None:
-    """Change `ok` events that returned the boolean `false` to `fail` or `info`, in place.
+    """Change the type of `ok` events whose result `false` suggests a refusal, in place.
 
-    A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
-    previous value".
+    A cas or an acquire becomes `fail`. A function in AMBIGUOUS_IF_FALSE, such as a write or a release,
+    becomes `info`, because `false` may mean "refused" or "no previous value". Other functions stay `ok`. So
+    does an operation that was invoked with the value `false`, because its result may only repeat that value.
     """
     if bool not in set(map(type, table.value)):
         return

@@ -116,10 +116,14 @@ def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:
 def parse_timestamps(
     fields: FieldRoles, role: str, column: Sequence[Any], warnings: list[str]
 ) -> list[int | None]:
-    """Convert the values of the time field `role`, given in `column`, to nanoseconds.
+    """Convert timestamps, as a history file spells them, to integer nanoseconds. Missing ones become None.
 
-    `column` may have several values per record, such as all start times followed by all end times. A warning
-    is appended to `warnings` if the unit had to be guessed.
+    `column` has one timestamp per record of the file, or several such sequences joined, such as all start
+    times followed by all end times. `role` names the field that they come from, such as "time" or "start",
+    and `fields` detects that field's unit.
+
+    If the unit has to be guessed, a warning is appended to `warnings`. Raises BrokenHistory, with the
+    record's line, for an invalid timestamp.
     """
     records = fields.records
     converted, assumed = times.to_nanoseconds(
