@@ -64,7 +64,7 @@ def match_initial_keys(initial: Mapping[Any, Any], history_keys: Collection[Any]
             known = describe.describe_type_mismatch(name, history_keys)
             description = describe.format_value_shortened(name)
             raise NotARegister(
-                f"there is no key {description}{known}, though it is told what that held at first"
+                f"an initial value is given for {description}, but there is no key {description}{known}"
             )
         found[name] = value
     return found
