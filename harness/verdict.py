@@ -51,7 +51,8 @@ class Evidence(msgspec.Struct, kw_only=True, omit_defaults=True):
     key: int | str | None = None
     """The key on which the anomaly occurred, if it concerns a single key."""
     details: dict[str, Any] = {}
-    """Further data for programs, as JSON values. The keys depend on the checker."""
+    """Further data for programs, as JSON values. The keys depend on the checker. The report groups the events
+    under "affected": the completions of all operations that anomalies of this kind hit."""
 
 
 class Models(msgspec.Struct, kw_only=True, omit_defaults=True):

@@ -25,6 +25,7 @@ import msgspec
 
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History
+from splitbrain.harness.report.anomalies import name_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.test import Checker
@@ -162,7 +163,7 @@ def decide_outcome(
     ]
     reasons += [
         (verdict_to_outcome(verdict), f"{verdict.checker}: {verdict.summary}")
-        for verdict in verdicts
+        for verdict in sorted(verdicts, key=_rank_violation)
         if not (safety_only and verdict.outcome == "liveness")
     ]
     if any(problem.kind in ("crowded", "speed") for problem in problems):
@@ -176,6 +177,11 @@ def decide_outcome(
         untested = [str(one.details["untested"]) for one in verdicts if "untested" in one.details]
         summary = " ".join([summary, *(note for note in untested if note not in summary)])
     return outcome, summary
+
+
+def _rank_violation(verdict: Verdict) -> int:
+    """Return a sort key that puts the most serious violation first, and keeps other verdicts in order."""
+    return name_anomalies(verdict)[0].rank if verdict.valid == "invalid" else 0
 
 
 def check_and_write_results(

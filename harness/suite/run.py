@@ -141,6 +141,8 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return "\n".join(lines + again)
+    if explanation := _read_explanation(directory):
+        lines += ["", *explanation]
     if (promise := _read_promise_text(directory)) is not None:
         lines += ["", f"promise: {promise}"]
     for verdict in results.verdicts:
@@ -160,6 +162,15 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
             f"shrink: {shlex.join(['splitbrain', 'shrink', *suggest_trust_flag(scenario), str(scenario)])}"
         )
     return "\n".join(lines)
+
+
+def _read_explanation(directory: Path) -> list[str]:
+    """Return the sentences that explain the run's failure, or [] if they cannot be built."""
+    from splitbrain.harness.report.explanation import explain_run
+
+    with suppress(Exception):  # no error may hide the verdict, and writing the report has recorded it
+        return explain_run(directory)
+    return []
 
 
 def _read_promise_text(directory: Path) -> str | None:

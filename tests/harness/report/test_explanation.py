@@ -18,6 +18,7 @@ from splitbrain.harness.report.explanation import build_explanations, explain_ru
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.store import ProblemRecord, protocol_trace
+from splitbrain.harness.suite.run import explain_failure
 
 ISOLATE_N2 = [["n2", "n1"], ["n1", "n2"], ["n2", "n3"], ["n3", "n2"]]
 
@@ -221,6 +222,10 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
     headline, _, why = formatting.build_headline(run_files.load(story.directory).results)
     assert headline == "Replicas have diverged"
     assert why.startswith("2 of 9 keys still differ")
+    run = run_files.load(story.directory)
+    message = explain_failure(run.test, story.directory, run.results)
+    assert "invalid: replicas: 2 of 9 keys" in message.splitlines()[0]
+    assert "\nFirst wrong event: n3 differs from the other replicas" in message
 
 
 def test_an_earlier_lesser_anomaly_comes_before_the_most_serious(story: Story) -> None:
