@@ -13,8 +13,9 @@ from dataclasses import replace
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
 
-_LEAD_IN = Shape(trickle_ms=2.0)
-_LEAD_IN_SECONDS = 0.05
+_LEAD_IN = Shape(latency_ms=20.0, trickle_ms=0.01)
+"""The trickle keeps the packets out of netem, which would lose those in flight when the hold begins."""
+_LEAD_IN_SECONDS = 0.1
 _GAPS_MS = (1.0, 3.0, 3.0, 8.0)
 """The mean time between two pieces of a connection. The receiver needs time to act on each."""
 _RELEASED_PIECES = 40

@@ -28,6 +28,9 @@ HELD = "held-"
 """The prefix of a target whose incoming messages are held."""
 HELD_TARGETS = (HELD + LEADER, HELD + "one")
 
+_UNANSWERED_SHARES = (0.02, 0.15, 0.15)
+"""The upper bounds of the time from a hold to its pause, in units of `System.fault_seconds`. The node and its
+peers repeat their requests meanwhile, which leaves duplicates among the held messages."""
 _HEAD_START_SECONDS = (0.005, 0.05)
 """The range of the time in which a resumed node runs on its old state, before the first held message."""
 
@@ -54,6 +57,8 @@ class PauseNemesis:
             if is_held and nodes:
                 links = [(sender, node) for node in nodes for sender in cluster.nodes if sender != node]
                 await self._hold.start(environment, links)
+                share = environment.random.uniform(0, environment.random.choice(_UNANSWERED_SHARES))
+                await asyncio.sleep(share * environment.system.fault_seconds(environment.options))
                 nodes, note = [*filter(cluster.running, nodes)], {**note, "held": True}
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
