@@ -186,6 +186,8 @@ class FaultExemptionWrapper:
         nodes = set(exemption.nodes or self.nodes)
         if is_known and isinstance(fault.value, dict) and "nodes" in fault.value:
             nodes &= {*fault.value["nodes"], fault.value.get("leader")}
+            if "fired" in fault.value and fault.value.get("absence") is None:
+                nodes &= set(fault.value["fired"])
         if kind.restarts == "during the operation":  # a rolling restart
             yield from ({node} for node in nodes)
         elif nodes:

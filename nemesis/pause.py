@@ -54,7 +54,7 @@ class PauseNemesis:
         if operation.f == "start-pause":
             target, is_held = _parse_target(operation.value)
             nodes, note = await self._choose_nodes(environment, target)
-            if is_held and nodes:
+            if (is_held and nodes) or self._hold.links:  # a hold lasts until the stop
                 links = [(sender, node) for node in nodes for sender in cluster.nodes if sender != node]
                 await self._hold.start(environment, links)
                 share = environment.random.uniform(0, environment.random.choice(_UNANSWERED_SHARES))
@@ -62,6 +62,7 @@ class PauseNemesis:
                 nodes, note = [*filter(cluster.running, nodes)], {**note, "held": True}
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
+            nodes = [*filter(cluster.running, nodes)]  # a pause ends a held system call, which may kill
             return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
         # A node that was killed meanwhile is restarted by the nemesis that killed it.
         nodes = [node for node in cluster.nodes if node in self._paused and cluster.running(node)]

@@ -205,8 +205,8 @@ class SyscallNemesis:
     async def _stop_faults(self, environment: Environment, cluster: SyscallFaultCluster) -> dict[str, Any]:
         """Disarm all faults, and restart the nodes that they have left down.
 
-        Return the fields for the history: those `nodes`, what each fault did that `fired`, and the nodes
-        whose fault `missed`. Raises InjectionError if an earlier restart failed.
+        Return the history fields `nodes` (the restarted nodes), `fired` (the outcome of each fault that
+        triggered, by node) and `missed` (the other nodes). Raises InjectionError if a restart has failed.
         """
         plans, self._plans = self._plans, {}
         for task, has_begun in self._restarts.items():

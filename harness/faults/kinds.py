@@ -67,13 +67,14 @@ class FaultKind:
 
     @property
     def affects_only_links(self) -> bool:
-        return (self.cuts or self.degrades_links) and self.restarts == "never"
+        return (self.cuts or self.degrades_links) and self.restarts == "never" and not self.pauses
 
 
 PARTITION = FaultKind("partition", cuts=True, victims_known=True)
 KILL = FaultKind("kill", kills=True, stop_starts="all", victims_known=True)
 POWER = replace(KILL, name="power", loses_unsynced=True, depends_on_host=True)
 PAUSE = FaultKind("pause", pauses=True, victims_known=True)
+HELD_PAUSE = replace(PAUSE, degrades_links=True, victims_known=False, depends_on_host=True)
 NETWORK = FaultKind("network", degrades_links=True, depends_on_host=True)
 CLOCK = FaultKind("clock", spares_majority=True, depends_on_host=True)
 CRASH_POINT = FaultKind(
@@ -117,8 +118,9 @@ def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     """Return the `FaultKind` for a name such as "partition".
 
     An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow, stalled
-    and broken disks have the same name in a history, and so have holds and kills at system calls. To tell
-    them apart, pass the `value` with which the start operation completed.
+    and broken disks have the same name in a history, and so have holds and kills at system calls, and
+    pauses with and without held messages. To tell them apart, pass the `value` with which the start
+    operation completed.
     """
     kind = KINDS.get(name)
     if kind is None:
@@ -126,6 +128,8 @@ def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     if kind is DISK and value is not None:
         condition = value.get("condition") if isinstance(value, Mapping) else None
         return DISK if condition == "slow" else STALLED_DISK if condition == "stalled" else BROKEN_DISK
+    if kind is PAUSE and isinstance(value, Mapping) and value.get("held"):
+        return HELD_PAUSE
     if kind is SYSCALL and isinstance(value, Mapping) and value.get("action") == "hold":
         return HELD_SYSCALL if value.get("absence") is None else SYSCALL
     return kind

@@ -223,11 +223,14 @@ def describe_target(value: Any) -> str | None:
 def has_fault_taken_effect(value: Any) -> bool:
     """Return whether a fault affected anything. `value` is the result of the operation that started it.
 
-    For example, a fault has no effect if its target was already down, had no data to damage, or had no
-    connection to reset. A disk fault has no effect on a node that never wrote to its disk. A resource limit
-    has an effect only if a node hit the limit. A crash point has an effect only if a node reached it, or if
-    the leader was killed to cause an election. Likewise, a fault at a system call has an effect only if it
-    fired, or if its nodes were first killed for an `absence`.
+    These faults had no effect:
+
+    - one whose target was already down, had no data to damage, or had no connection to reset;
+    - a disk fault on a node that never wrote to its disk;
+    - a resource limit that no node hit;
+    - a crash point that no node reached, unless the leader was killed to cause an election;
+    - a fault at a system call that never fired, unless its nodes were killed so that it could hit their
+      restart.
     """
     if not isinstance(value, Mapping):
         return True
@@ -350,10 +353,10 @@ def _is_fault_still_active(fault: Fault, condition: ClusterCondition) -> bool:
     """Return whether the fault is still in effect when the cluster is in the state `condition`.
 
     A kill or pause is over once none of its nodes is dead or paused, respectively. For other faults the
-    result is True.
+    result is True, also for a pause whose messages are still held.
     """
     effects = fault.effects
-    if not (effects.kills or effects.pauses):
+    if effects.degrades_links or not (effects.kills or effects.pauses):
         return True
     return not fault.nodes.isdisjoint(condition.paused if effects.pauses else condition.dead)
 

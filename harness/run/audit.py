@@ -82,8 +82,9 @@ class FaultVerifier:
 
         Raises InjectionError if it did not. Returns a note on what could not be verified, or "".
         """
-        kind, starts = get_fault_kind(parse_fault_name(f)), is_fault_start(f)
-        if starts and (kind.degrades_links or value.get("held")):
+        starts = is_fault_start(f)
+        kind = get_fault_kind(parse_fault_name(f), value if starts else None)
+        if starts and kind.degrades_links:
             self._degrading.add(kind.name)
         elif not starts:
             self._degrading.discard(kind.name)
@@ -94,7 +95,7 @@ class FaultVerifier:
         if starts and value.get("held"):
             await self._verify_held_links(value)
         if not kind.affects_only_links:
-            return ""
+            return self._unverified if kind.degrades_links else ""
         if kind.cuts:
             self._cut = parse_links(value, "cut") or frozenset()
         await self._verify_cut_links()

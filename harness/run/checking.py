@@ -142,7 +142,7 @@ def withdraw_if_excused(verdict: Verdict, problems: Sequence[Problem | ProblemRe
     for kind, reason in _EXCUSE_REASONS.items():
         if kind in excuses and any(problem.kind == kind for problem in problems):
             summary = f"This proves nothing, because {reason}: {verdict.summary}"
-            return msgspec.structs.replace(verdict, valid="unknown", outcome="liveness", summary=summary)
+            return msgspec.structs.replace(verdict, valid="unknown", summary=summary)
     return verdict
 
 

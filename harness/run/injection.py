@@ -51,9 +51,11 @@ class FaultInjector:
     async def prepare_link_verification(self) -> None:
         """Find out which links deliver test packets, so that network faults can be verified later.
 
-        Call it before the first operation. It does nothing if the run has no network faults.
+        Call it before the first operation. It does nothing if no fault of the run can affect links.
         """
-        if any(KINDS[name].affects_only_links for name in self._package.kinds & KINDS.keys()):
+        kinds = [KINDS[name] for name in self._package.kinds & KINDS.keys()]
+        can_hold = "message order" in self._environment.cluster.capabilities
+        if any(kind.affects_only_links or (kind.pauses and can_hold) for kind in kinds):
             await self._audit.record_working_links()
 
     async def inject(self, operation: Operation, timeout: float) -> Any:

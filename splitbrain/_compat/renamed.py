@@ -17,7 +17,9 @@ from __future__ import annotations
 
 from abc import ABCMeta, update_abstractmethods
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
+from weakref import WeakKeyDictionary
 
 _SYSTEM = {
     "missing": "find_setup_problem",
@@ -111,6 +113,9 @@ RENAMED = {
 }
 """For each class below `splitbrain`, the old and new names of its methods."""
 
+_added_aliases: WeakKeyDictionary[type, set[str]] = WeakKeyDictionary()
+"""The names that this module has added to each class."""
+
 if TYPE_CHECKING:
     _ProtocolMeta = ABCMeta
 else:
@@ -167,24 +172,32 @@ def accept_old_names(implementation: object, protocol: type) -> None:
     # A method may also be assigned to the instance, or come from its `__getattr__`.
     own = getattr(implementation, "__dict__", {})
     for old, new in renamed.items():
-        if callable(own.get(old)):
-            own[new] = own[old]
-        elif not hasattr(implementation, new) and callable(method := getattr(implementation, old, None)):
-            own[new] = method
+        is_delegated = not hasattr(implementation, new) and callable(getattr(implementation, old, None))
+        if callable(own.get(old)) or is_delegated:
+            own[new] = partial(_call_method, implementation, old)
+
+
+def _call_method(implementation: object, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+    """Look the method up at each call, because a patch of it may have been undone."""
+    return getattr(implementation, name)(*arguments, **keywords)
 
 
 def _add_aliases(cls: type, renamed: dict[str, str]) -> None:
     for base in cls.__mro__:
         for old, new in renamed.items():
-            methods = [vars(base)[name] for name in (old, new) if _is_method(vars(base).get(name))]
+            # A mixin has no metaclass to update its alias when the method is patched.
+            names = {old, new} - _added_aliases.get(base, set())
+            methods = [vars(base)[name] for name in names if _is_method(vars(base).get(name))]
             if len(methods) == 2 and methods[0] is not methods[1]:
                 raise TypeError(
                     f"{base.__name__} defines both `{old}` and `{new}`, which are two names of one method: "
                     "keep one, and give any helper another name"
                 )
-            for name in {old, new} - vars(base).keys() if methods else ():
-                with suppress(TypeError):  # a built-in base, such as dict with its `copy`, is immutable
-                    type.__setattr__(base, name, methods[0])
+            for name in {old, new} - (names & vars(base).keys()) if methods else ():
+                if vars(base).get(name) is not methods[0]:
+                    with suppress(TypeError):  # a built-in base, such as dict with its `copy`, is immutable
+                        type.__setattr__(base, name, methods[0])
+                        _added_aliases.setdefault(base, set()).add(name)
 
 
 def _is_method(member: object) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from random import Random
 from types import SimpleNamespace
+from unittest import mock
 
 import msgspec
 import pytest
@@ -191,3 +192,24 @@ def test_a_model_may_have_a_base_with_its_own_metaclass():
             return self.factor * value
 
     assert Doubling().make_state_from_value(4) == 8
+
+
+def test_a_mixin_may_be_patched_after_its_first_use(monkeypatch):
+    class Mixin:
+        def files(self, record):
+            return ("old",)
+
+    class Mine(Mixin, Memory):
+        pass
+
+    monkeypatch.setattr(Mixin, "files", lambda self, record: ("patched",))
+    accept_old_names(system := Mine(), System)
+    assert system.get_data_file_patterns("log") == ("patched",)
+
+
+def test_a_patch_of_an_instance_is_undone():
+    system = Memory()
+    with mock.patch.object(system, "files", lambda record: ("patched",)):
+        accept_old_names(system, System)
+        assert system.get_data_file_patterns("log") == ("patched",)
+    assert system.get_data_file_patterns("log") == Memory().files("log")

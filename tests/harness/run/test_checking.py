@@ -214,3 +214,11 @@ def test_a_missed_time_bound_is_withdrawn_only_for_the_problems_that_it_names(pr
     results = judge(HISTORY, [Says(lambda: late)], [Problem(problem, "message")])
     assert (results.verdicts[0].valid, results.outcome) == (valid, outcome)
     assert results.verdicts[0].summary.endswith("Late.")
+
+
+def test_a_withdrawn_safety_verdict_does_not_pass_where_crashes_are_allowed():
+    differs = Verdict(checker="says", valid="invalid", summary="Diverged.", details={"excused by": ["crash"]})
+    assert (
+        judge(HISTORY, [Says(lambda: differs)], [Problem("crash", "n5")], safety_only=True).outcome
+        == "unknown"
+    )
