@@ -28,8 +28,9 @@ from typing import Generic, NamedTuple, TypeVar
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
 QUEUE_PACKETS_MAX = 1000
-START_GAPS_MAX = 24
-"""The latest start of a queue after a hold, in mean gaps."""
+START_GAPS_MAX = 400
+"""The latest start of a queue after a hold, in mean gaps. It is log-uniform, so that a queue may be a few
+messages behind another, or all of them."""
 PIECE_BYTES_MIN = 32
 PIECE_BYTES_MAX = 1200
 """The longest payload of a piece. With its headers, it fits IPv6's smallest MTU."""
@@ -164,7 +165,7 @@ class MessageGates(Generic[_Link]):
         flushed = []
         for (link, connection), queue in list(self._queues.items()):
             if link in self._shapes:
-                start_ms = random.uniform(0, START_GAPS_MAX) * self._shapes[link].trickle_ms
+                start_ms = START_GAPS_MAX ** random.random() * self._shapes[link].trickle_ms
                 self._schedule_next_piece(link, queue, now + start_ms / 1000)
                 continue
             while queue.items:
