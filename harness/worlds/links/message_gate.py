@@ -117,7 +117,7 @@ class _DatagramQueue:
             self.items.append(frame)
 
     def pop_piece(self, *, is_flushing: bool) -> bytes:
-        return self.items.pop(0 if is_flushing else random.randrange(len(self.items)))
+        return self.items.pop(random.randrange(len(self.items)))
 
 
 @dataclass(slots=True)
