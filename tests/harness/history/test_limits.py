@@ -14,7 +14,6 @@ from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli, limits
 from splitbrain.harness.history import stored
 from splitbrain.harness.history.formats import read
-from splitbrain.harness.kernels.cache import COMPILING_MESSAGE
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.terminal import make_printable
 
@@ -39,7 +38,8 @@ def refusals(capsys, path, *options):
     for model in ("cas-register", "list-append"):
         assert elle_py(["-m", model, *options, str(path)]) == 255
     out, err = capsys.readouterr()
-    lines = [line for line in err.splitlines() if COMPILING_MESSAGE not in line]
+    # With a cold cache, the commands also announce the compilation and report its progress.
+    lines = [line for line in err.splitlines() if "compiling kernels" not in line]
     assert (out, len(lines)) == ("", 4)
     assert max(map(len, lines)) < 2 * len(str(path)) + 150
     return lines
