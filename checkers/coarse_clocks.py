@@ -64,7 +64,7 @@ def confirm_in_any_order(
     proven = judge(history.in_order(order))
     if proven.valid == found.valid:
         return proven, order
-    order = order_by_time(*events, other=True)
+    order = order_by_time(*events, reverse_process_ties=True)
     chance = judge(history.in_order(order))
     return (chance, order) if chance.valid in ("valid", "allowed") else (None, None)
 

@@ -22,12 +22,16 @@ Order = NDArray[np.int64]
 
 
 def order_by_time(
-    time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8], *, other: bool = False
+    time: NDArray[np.int64],
+    process: NDArray[np.int64],
+    type_: NDArray[np.int8],
+    *,
+    reverse_process_ties: bool = False,
 ) -> Order:
     """Return the event indices sorted by time, with invocations first among equal timestamps.
 
-    Remaining ties are broken by process number: ascending, or descending if `other` is true. Return an empty
-    array if the timestamps of some process decrease.
+    Remaining ties are broken by process number: ascending, or descending if `reverse_process_ties` is true.
+    Return an empty array if the timestamps of some process decrease.
     """
     own = np.argsort(process, kind="stable")
     same = process[own][1:] == process[own][:-1]
@@ -45,7 +49,7 @@ def order_by_time(
     place[own] = places
     begins = type_[own] == INVOKE
     rank[own] = np.where(first & begins, 0, np.where(last & ~begins, 2, 1))
-    turn = np.where(rank == 1, -process if other else process, 0)
+    turn = np.where(rank == 1, -process if reverse_process_ties else process, 0)
     return np.lexsort((place, turn, rank, time))
 
 
