@@ -40,6 +40,7 @@ from splitbrain.checkers._common.calls import (
     add_location_to_errors,
     build_evidence_per_anomaly_kind,
 )
+from splitbrain.checkers._common.time_bounds import list_excuses
 from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
@@ -47,6 +48,7 @@ from splitbrain.harness.verdict import Verdict
 
 _EARLY = "early expiry"
 _OVERDUE = "overdue expiry"
+_TIMED_KINDS = ("early-expiry", "overdue-expiry")
 
 _DOUBTFUL_NS = 20 * 10**9
 """A key that is so far past its TTL in the last read may never expire. The workload's final reads go on a
@@ -121,7 +123,7 @@ class Leases:
                 outcome="liveness" if {one.kind for one in violations} == {_OVERDUE} else "safety",
                 summary=evidence[0].summary + ("" if violations else " Clock faults allow that."),
                 evidence=evidence,
-                details=details,
+                details={**details, **list_excuses(evidence, _TIMED_KINDS, ["speed"])},
             )
         if not granted or not any(read.keys for read in reads):
             summary = "There is nothing to check: no read showed the key of a lease."

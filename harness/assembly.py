@@ -32,6 +32,11 @@ from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 _HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses whose available faults depend on the host, and not only on the world."""
 
+_UNTIMED_KINDS = frozenset(
+    {"unexpected", "phantom", "garbage-read", "duplicated", "duplicate", "lost-update"}
+)
+"""The kinds of evidence that a late write cannot explain."""
+
 if TYPE_CHECKING:
     from splitbrain.harness.history import History
     from splitbrain.harness.store.spec import Spec
@@ -341,7 +346,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in own]
-    if test.options.speed != 1 and _has_time_bound(test.promise):
+    if test.options.speed != 1 and _has_time_bound(test.promise, test.options):
         judges = [_TimeBoundChecker(one) for one in judges]
     if compared:
         # Replicas must converge even if the system does not give the workload's promise.
@@ -357,12 +362,13 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     return [*judges, faults]
 
 
-def _has_time_bound(promise: Promise | None) -> bool:
+def _has_time_bound(promise: Promise | None, options: Options) -> bool:
     """Return whether reads may be stale for a while, so that a late write can look like a lost one."""
     if promise is None:
         return False
-    model = (promise.model or "").partition(",")[0]
-    return promise.staleness is not None or model in ("consistent-prefix", "eventual")
+    return promise.staleness is not None or (
+        options.reads != "consistent" and not promise.forbids_stale_reads
+    )
 
 
 class _TimeBoundChecker:
@@ -374,7 +380,7 @@ class _TimeBoundChecker:
 
     def check(self, history: History) -> Verdict:
         verdict = self._checker.check(history)
-        if verdict.valid != "invalid":
+        if verdict.valid != "invalid" or any(one.kind in _UNTIMED_KINDS for one in verdict.evidence):
             return verdict
         excuses = [*verdict.details.get(EXCUSED_BY, ()), "speed"]
         return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})

@@ -66,7 +66,8 @@ def _index_writes(history: History) -> _Writes:
         elif begun.key is None and isinstance(value, dict):
             items = value
         else:
-            items = {begun.key or "": value[-1] if begun.f == "cas" and isinstance(value, list) else value}
+            own_key = "" if begun.key is None else begun.key
+            items = {own_key: value[-1] if begun.f == "cas" and isinstance(value, list) else value}
         for key, written in items.items():
             writes[_get_last_part(key), str(written)].append((begun, ended))
     return writes

@@ -91,7 +91,10 @@ def build_explanations(run: Run, findings: Sequence[Finding], logs: Sequence[Log
     spans = list_fault_spans(run.history, run.nodes)
     # A log with a gap may lack a change of role.
     complete = [] if any(log.omitted for log in logs) else logs
-    roles = RoleTimeline(run.steps or log_events.extract_protocol_events(complete, run.history), spans)
+    steps = run.steps or log_events.extract_protocol_events(complete, run.history)
+    options = run.test.build_system_options(tuple(run.nodes)) if run.test is not None else None
+    datacenters = {node: options.datacenter(node) for node in options.nodes} if options is not None else {}
+    roles = RoleTimeline(steps, spans, datacenters)
     narrator = _Narrator(run.history, spans, roles)
     titles = ["First anomaly" if run.results and run.results.outcome == "allowed" else "First wrong event"]
     if len(findings) > 1:
@@ -218,7 +221,8 @@ class _Narrator:
         else:
             order = f"began {format_duration(at - span.begin)} earlier"
         role = self._roles.find_victim_role(span)
-        if role == LEADER and self._roles.find_role(span.victim or "", min(span.end, at)) not in ("", LEADER):
+        later_role = self._roles.find_role(span.victim or "", min(span.end, at)) if at >= span.begin else ""
+        if role == LEADER and later_role not in ("", LEADER):
             role += ", and was deposed meanwhile"
         victim = f" ({span.victim} was {role})" if role else ""
         end = "the end" if math.isinf(span.end) else format_seconds(span.end)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.harness.faults import timeline
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.report.formatting import describe_fault_effect, format_nodes, format_seconds
@@ -64,6 +65,11 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
         if effects.restarts == "while it lasts":  # it may have ended other nodes than its targets
             span = replace(span, nodes=span.nodes.union(_list_named_nodes(stops.get(fault.end_ns), "nodes")))
         spans.append(replace(span, end=math.inf) if span.end == history.ops[-1].time / 1e9 else span)
+    for begun, completed in history.nemesis:
+        if timeline.is_fault_start(begun.f) and (completed is None or completed.error is not None):
+            kind, at = timeline.parse_fault_name(begun.f), begun.time / 1e9
+            text, is_action = f"{kind} (never completed)", get_fault_kind(kind).operator_action
+            spans.append(FaultSpan(at, at, math.inf, frozenset(nodes), None, text, is_action, False, ()))
     return sorted(spans, key=lambda span: span.begin)
 
 
@@ -71,7 +77,8 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     value: Mapping[str, Any] = fault.value if isinstance(fault.value, Mapping) else {}
     links = timeline.parse_links(value, "cut") or timeline.parse_links(value, "links") or frozenset()
     ends = {node for link in links for node in link}
-    hit = _list_named_nodes(value, "fell", "lacked", "nodes", "clocks")
+    fired = ["fired"] if value.get("absence") is None else []  # otherwise all its nodes were killed first
+    hit = _list_named_nodes(value, *fired, "fell", "lacked", "nodes", "clocks")
     victims = hit or [node for node in ends if all(node in link for link in links)]
     deposed = [value["leader"]] if isinstance(value.get("leader"), str) else []
     is_action = fault.effects.operator_action

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.anomalies import NamedAnomaly, name_broken_invariant, rank_anomalies
 from splitbrain.harness.report.divergence import Divergence, find_first_divergence, parse_differences
@@ -13,6 +14,7 @@ from splitbrain.harness.report.formatting import format_nodes, format_operation,
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 
+_CRASH = "An agent crashed"
 _EXPLAINED = ("invalid", "allowed", "crashed", "no liveness")
 _LOSSES = ("lost", "lost-message")
 
@@ -45,6 +47,8 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     anomalies = [one for anomaly in rank_anomalies(results) for one in _locate_anomaly(operations, anomaly)]
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
     problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
+    if any(fault.effects.safety_only for fault in list_injected_faults(history)):
+        problems = [one for one in problems if one.headline != _CRASH]  # such a fault allows an exit
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
     if not found:
         return []
@@ -179,7 +183,7 @@ def _locate_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
     if problem.kind == "crash" and problem.at is not None:
         node = problem.message.partition(" ")[0]
         text = f"At {format_seconds(problem.at)}, {node} exited by itself."
-        yield Finding("An agent crashed", problem.at, (node,), text)
+        yield Finding(_CRASH, problem.at, (node,), text)
     elif problem.kind == "violation" and (seen := re.search(r" \(seen on (\S+)\)", problem.message)):
         node = (re.findall(r"\bn\d+\b", problem.message) or [seen[1]])[0]  # the message's subject
         text = f"At {format_seconds(end)}, an invariant about {node} was found broken."

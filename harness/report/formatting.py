@@ -293,6 +293,13 @@ def describe_fault_effect(nodes: Sequence[str], value: Any) -> str:
     The text names the links that were cut or degraded, the clocks that were skewed, or the nodes that were
     hit.
     """
+    try:
+        return _describe_known_fault_effect(nodes, value)
+    except (KeyError, TypeError, ValueError):  # a user's nemesis may give the same fields another meaning
+        return format_value(value)
+
+
+def _describe_known_fault_effect(nodes: Sequence[str], value: Any) -> str:
     if isinstance(value, dict):
         links = value.get("cut")
         if isinstance(links, list) and all(isinstance(link, list) and len(link) == 2 for link in links):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
@@ -21,16 +21,22 @@ DEPOSED = "the deposed leader"
 class RoleTimeline:
     """The nodes' roles during a run."""
 
-    def __init__(self, steps: Iterable[ProtocolEvent], spans: Sequence[FaultSpan]) -> None:
+    def __init__(
+        self,
+        steps: Iterable[ProtocolEvent],
+        spans: Sequence[FaultSpan],
+        datacenters: Mapping[str, str],
+    ) -> None:
+        self._datacenters = datacenters
         self._spans = spans
         self._changes: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
-        self._elections: dict[int, float] = {}
-        """The time at which each term got its leader."""
+        self._elections: defaultdict[str, dict[int, float]] = defaultdict(dict)
+        """For each datacenter, the time at which each term got its leader."""
         for step in steps:
             if step.role or step.ended:
                 self._changes[step.node].append(step)
             if step.role == "leader":
-                self._elections.setdefault(step.term, step.at)
+                self._elections[datacenters.get(step.node, "")].setdefault(step.term, step.at)
 
     def find_role(self, node: str, at: float) -> str:
         """Return the node's role as a noun phrase, such as "the leader", or "" if it is unknown."""
@@ -40,7 +46,8 @@ class RoleTimeline:
             return self._find_role_named_by_system(node, at)
         if last.role != "leader":
             return f"a {last.role}"
-        has_successor = any(term > last.term and since <= at for term, since in self._elections.items())
+        elections = self._elections[self._datacenters.get(node, "")]
+        has_successor = any(term > last.term and since <= at for term, since in elections.items())
         return DEPOSED if has_successor else LEADER
 
     def find_victim_role(self, span: FaultSpan) -> str:

@@ -71,7 +71,7 @@ _EXCUSE_REASONS = {
     "speed": "the cluster ran faster than normal",
 }
 
-_TIMED = ("recovery", "no-success", "injection", "crowded")
+_TIMED = ("setup", "recovery", "no-success", "injection", "crowded")
 """The problems that a lack of time can cause."""
 
 

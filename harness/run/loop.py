@@ -171,6 +171,7 @@ class _RunState:
         """The last error of each function's operations."""
         self.starting: asyncio.Task[None] | None = None
         self.phases: PhaseRunner | None = None
+        self._reached_speed = 1
 
     async def run(self) -> Result:
         recorder = Recorder(
@@ -182,7 +183,7 @@ class _RunState:
         finally:
             recorder.close()
         self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
-        problems = (*self.problems, *list_speed_problems(self.test.options.speed))
+        problems = (*self.problems, *list_speed_problems(self._reached_speed))
         return Result(recorder.counts, problems, recorder.now() / 1e9)
 
     async def _run_on_cluster(self, recorder: Recorder) -> None:
@@ -198,6 +199,7 @@ class _RunState:
             cluster.on_violation(self._on_violation)
             try:
                 speed = await accelerate_cluster(cluster, self.test.options.speed)
+                self._reached_speed = speed.factor
                 await self._start_system(cluster)
                 self.phases = PhaseRunner(
                     self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding

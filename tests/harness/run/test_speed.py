@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import io
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 import pytest
 
+from splitbrain.checkers.leases import Leases
 from splitbrain.harness import assembly
-from splitbrain.harness.history import History
+from splitbrain.harness.execution import execute
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
 from splitbrain.harness.run.checking import judge, needs_normal_speed
 from splitbrain.harness.run.problems import Problem
@@ -18,6 +21,7 @@ from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_failure_signatures
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
+from splitbrain.harness.worlds.memory import Memory
 
 VALID = Verdict(checker="any", valid="valid", summary="Fine.")
 UNSAFE = Verdict(checker="safety", valid="invalid", summary="Lost.")
@@ -108,3 +112,37 @@ def test_a_record_without_a_speed_has_the_normal_one() -> None:
     assert msgspec.convert(fields, Spec).speed == 1
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert({**fields, "speed": 0}, Spec)
+
+
+@pytest.mark.parametrize(
+    ("words", "kind"),
+    [(["--reads=stale"], "unexpected"), (["--system=patroni", "--setting=synchronous_mode=true"], "lost")],
+)
+def test_a_violation_that_lateness_cannot_explain_counts(words, kind):
+    options = parse_options(["--world=netns", "--speed=10", *words])
+    test = assembly.build_test(resolve.build_test_record(options, "set", "none"))
+    verdict = Verdict(checker="set", valid="invalid", summary="", evidence=[Evidence(summary="", kind=kind)])
+    checker = assembly._add_common_checkers(test, [Fixed(verdict)])[0]
+    assert judge(History([]), [checker], list_speed_problems(10)).outcome == "invalid"
+
+
+def test_an_early_expiry_is_confirmed_at_normal_speed():
+    calls = [
+        (1.0, "grant", "l", {"ttl": 2, "keys": ["a"]}, {"ttl": 2}),
+        (1.1, "read", None, None, ["a"]),
+        (2.5, "renew", "l", None, None),
+        (3.4, "read", None, None, []),
+    ]
+    ops = []
+    for seconds, f, key, value, result in calls:
+        ops.append(Op(len(ops), int(seconds * 1e9), "invoke", 0, f, key, value))
+        ops.append(Op(len(ops), int(seconds * 1e9) + 1, "ok", 0, f, key, result))
+    assert judge(History(ops), [Leases()], []).outcome == "invalid"
+    assert needs_normal_speed(judge(History(ops), [Leases()], list_speed_problems(10)))
+
+
+def test_a_world_that_cannot_run_faster_has_missed_no_time_bound(tmp_path):
+    record = resolve.build_test_record(parse_options(["--world=netns", "--speed=10"]), "set", "none")
+    _, results = execute(record, assembly.build_test(record), Memory(), tmp_path, io.StringIO())
+    assert (results.outcome, "cannot run faster" in results.summary) == ("setup failed", True)
+    assert not needs_normal_speed(results)
