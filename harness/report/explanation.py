@@ -184,6 +184,8 @@ class _Narrator:
         at = finding.at
         periods = [(at, at), *((one.begin, min(one.end, at)) for one in faults)]
         periods += [(one.begin, one.begin) for one in self._select_faults_in_window(finding)[:1]]
+        if finding.is_loss and finding.window is not None and not self._faults:
+            periods.append(finding.window)  # an upgrade or a replacement can lose data too
         overlapping = [
             one
             for one in self._actions

@@ -64,7 +64,7 @@ def test_fault_cut_short_by_a_violation(story):
     story.call(4, "n3", "read", None, [])
     story.run.add(5, "info", "nemesis", "start-upgrade", error="ended by a violation")
     text = story.explain(SetFull())
-    assert "No fault was injected in this run." not in text, text
+    assert "upgrade (never completed)" in " ".join(text)
 
 
 def test_missed_syscall_fault_touched_nothing(story):
@@ -72,7 +72,7 @@ def test_missed_syscall_fault_touched_nothing(story):
         "syscall",
         0.2,
         2,
-        {"fired": {"n2": {"after": 0.1}}, "missed": ["n1", "n3"]},
+        {"fired": {"n2": {"after": 0.1}}, "missed": ["n1", "n3"], "nodes": ["n2"]},
         nodes=["n1", "n2", "n3"],
         step="kill at write 1",
     )
