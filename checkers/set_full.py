@@ -331,25 +331,38 @@ class _SetHistory:
     def _build_missing_elements_evidence(
         self, kind: str, word: str, elements: Sequence[_ElementTimeline]
     ) -> Evidence:
-        one = elements[0]
+        losses = _locate_losses(elements) if kind == "lost" else {}
+        # The example is the loss that the details locate, so that a report tells of one element.
+        first = self.history.ops[losses["affected"][0]] if losses else None
+        one = next(one for one in elements if first is None or one.acknowledged == first)
         invoke, completion = one.missing[-1]
         assert one.known is not None
         known = None if one.row is None else self.history.ops[one.known]
         proof = "an initial element"
         if known is not None:
-            proof = "acknowledged" if one.acknowledged is not None else "seen"
+            if one.acknowledged is not None and one.acknowledged.index < invoke.index:
+                known = one.acknowledged
+            proof = "seen" if known.f == "read" else "acknowledged"
             proof += f" at {self._format_time(known)}{self._format_client(known)}"
-        evidence = self._build_evidence(
-            kind,
+        summary = (
             f"{word}: {describe.format_value_shortened(one.value)}{self.where} was {proof}, "
             f"and is missing from the read that began at "
             f"{self._format_time(invoke)}{self._format_client(completion)}"
-            + _format_more_elements_suffix(len(elements) - 1),
-            [one.row, known, invoke, completion],
-            [element.value for element in elements],
+            + _format_more_elements_suffix(len(elements) - 1)
         )
+        shown = [one.row, known, invoke, completion]
+        if losses and losses["missed"] != completion.index:
+            missed = self.history.ops[losses["missed"]]
+            shown.append(missed)
+            summary += (
+                f". It has been missing since the read that ended at "
+                f"{self._format_time(missed)}{self._format_client(missed)}"
+            )
+        if losses and (count := len(losses["affected"])) < len(elements):
+            summary += f". Of the {len(elements):,} lost elements, {count:,} had an acknowledged add"
+        evidence = self._build_evidence(kind, summary, shown, [element.value for element in elements])
         if kind == "lost":
-            evidence.details |= _locate_losses(elements)
+            evidence.details |= losses
         else:
             reads = {read.index for element in elements for _, read in element.missing}
             evidence.details["affected"] = sorted(reads)

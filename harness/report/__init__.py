@@ -98,6 +98,7 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
         series,
         shades,
     )
+    from splitbrain.harness.report.findings import order_evidence
 
     history = run.history
     seconds = series.get_duration_seconds(history) if history is not None else 0.0
@@ -111,14 +112,11 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
         shown |= _build_history_content(run, data)
     pictures = []
     lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
-    for verdict in run.results.verdicts if run.results is not None else []:
-        for one in verdict.evidence:
-            drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
-            order, cyclic = (
-                linearization.lay_out_diagram(history, one, lasted),
-                cycle.lay_out_diagram(history, one),
-            )
-            pictures.append((verdict, one, drawn, order, cyclic))
+    findings = explanation.list_findings(run)
+    for verdict, one in order_evidence(run.results, findings) if run.results is not None else []:
+        drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
+        order = linearization.lay_out_diagram(history, one, lasted)
+        pictures.append((verdict, one, drawn, order, cycle.lay_out_diagram(history, one)))
     if "operations" in data:
         data["operations"]["offending"] = sorted(
             {
@@ -129,7 +127,6 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
             }
         )
     shown["pictures"] = pictures
-    findings = explanation.list_findings(run)
     found = run_logs.read_logs(run, findings[0].at if findings else None)
     shown["explanations"] = explanation.build_explanations(run, findings, found)
     spans = fault_spans.list_fault_spans(history, run.nodes) if history is not None else []

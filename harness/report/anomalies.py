@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -12,6 +13,8 @@ _LOST = "Acknowledged writes were lost"
 _DIVERGED = "Replicas have diverged"
 _UNLISTED = "*"
 _INVARIANT_NAME_MAX = 40
+_STALE_UPDATE = re.compile(r"Stale read(?=(?: on key .*?)?: process [^,]* replaced )")
+"""The start of evidence whose kind is "stale-read", but whose operation is a compare-and-set."""
 
 _HEADLINES: Mapping[str, str] = {
     "stream/vanished": "The stream has vanished",
@@ -25,6 +28,7 @@ _HEADLINES: Mapping[str, str] = {
     "stream/divergent": _DIVERGED,
     "stream/misplaced": "An acknowledged offset holds another message",
     "linearizable/lost-update": "Two conflicting updates both succeeded",
+    "linearizable/stale-update": "A compare-and-set succeeded on an overwritten value",
     "revisions/shared-revision": "Two writes got the same revision",
     "revisions/repeated-write": "A write was applied twice",
     "revisions/decreasing-revision": "The revision went backwards",
@@ -101,9 +105,16 @@ def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
     # Verdicts of version 0.1 have the kind only in their details.
     given = "" if evidence is None else evidence.kind or str(evidence.details.get("kind", ""))
     kind = "-".join(given.lower().split())
+    if evidence is not None and kind == "stale-read" and _STALE_UPDATE.match(evidence.summary):
+        kind = "stale-update"
     entry = next((one for one in (f"{verdict.checker}/{kind}", verdict.checker) if one in _RANKS), _UNLISTED)
     by_kind = kind and f"{kind.replace('-', ' ').capitalize()} ({verdict.checker})"
     return NamedAnomaly(verdict, evidence, kind, _HEADLINES[entry] or by_kind, _RANKS[entry])
+
+
+def reword_summary(summary: str) -> str:
+    """Return a checker's summary as the report shows it, which does not call a compare-and-set a read."""
+    return _STALE_UPDATE.sub("Stale compare-and-set", summary)
 
 
 def name_broken_invariant(problem: ProblemRecord) -> str:

@@ -13,9 +13,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
-from numpy.typing import NDArray
-
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.report.formatting import (
     explain_unsuccessful_outcome,
@@ -34,6 +31,8 @@ CHARACTER_WIDTH = 7.3  # the width of one character, in pixels
 _ROW, _BAR = 54, 26
 _TOP, _PAD = 22, 12
 _STEP = 16.0
+_STRUCTURE_MAX = 40
+"""The longest label that shows a JSON object. A longer one only names the function; the tooltip has more."""
 _MARKS = {
     "Stale read": "stale",
     "Read from the future": "too early",
@@ -104,7 +103,7 @@ def lay_out_diagram(
         (int(columns.invoke[i]), int(columns.complete[i]) if columns.complete[i] >= 0 else horizon)
         for i in shown
     ]
-    culprit = _find_anomalous_operation(evidence, all_places, columns.invoke)
+    culprit = _find_anomalous_operation(evidence, all_places, history)
     labels = [_format_bar_label(history, place, evidence, place == culprit) for place in shown]
     widths = [len(label) * CHARACTER_WIDTH + 2 * _PAD for label in labels]
     x, breaks = _compute_event_x_coordinates(history, spans, widths)
@@ -208,6 +207,8 @@ def _format_bar_label(history: History, place: int, evidence: Evidence, culprit:
     outcome = int(columns.outcome[place])
     invoke = history.ops[int(columns.invoke[place])]
     label = format_operation(invoke, history.ops[complete] if complete >= 0 else None, outcome)
+    if "{" in label and len(label) > _STRUCTURE_MAX:
+        label = f"{invoke.f} …"
     if invoke.key is not None and evidence.key is None:
         label = f"{label} · key {format_value(invoke.key, 20)}"
     if culprit:
@@ -216,18 +217,22 @@ def _format_bar_label(history: History, place: int, evidence: Evidence, culprit:
     return label if outcome == OK else f"{label} ({'failed' if outcome == 2 else 'unknown'})"
 
 
-def _find_anomalous_operation(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
+def _find_anomalous_operation(evidence: Evidence, named: list[int], history: History) -> int | None:
     """Return the index of the operation to highlight as the anomaly, or None.
 
-    `named` lists the candidates, and `invoke` maps each operation to the index of its invocation event. If
-    the evidence accuses an operation (`evidence.accused`), that one is chosen. Otherwise the choice is the
-    first one whose description, from `evidence.details["operations"]`, appears in `evidence.summary`.
+    `named` lists the candidates. If the evidence accuses an operation (`evidence.accused`), that one is
+    chosen. Otherwise the choice is the first one whose description, from `evidence.details["operations"]`,
+    appears in `evidence.summary`. Without descriptions, it is the successful operation that ends the
+    evidence, as in the explanation. A cycle has a diagram of its own, and no single wrong operation.
     """
+    invoke, complete = history.operations.invoke, history.operations.complete
     if evidence.accused is not None:
         return next((place for place in named if invoke[place] == evidence.accused), None)
     words = evidence.details.get("operations")
     if not isinstance(words, list) or len(words) != len(named):
-        return None
+        last = max(named, key=lambda place: max(invoke[place], complete[place]))
+        is_answer = history.operations.outcome[last] == OK
+        return last if is_answer and len(named) > 1 and "picture" not in evidence.details else None
     found = [(evidence.summary.find(str(text)), place) for text, place in zip(words, named, strict=True)]
     return min(((at, place) for at, place in found if at >= 0), default=(0, None))[1]
 

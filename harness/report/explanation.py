@@ -3,7 +3,7 @@
 Rules
 -----
 1. The sentences state what happened in which order. They never name a cause.
-2. If no fault touched the node of the wrong event, they say so before they name faults on other nodes.
+2. The faults nearest in time come first. If none had touched the node of the wrong event, they say so.
 3. An operation's node is the node of its client.
 """
 
@@ -151,21 +151,25 @@ class _Narrator:
             yield _NO_FAULT
             return
         at, where = finding.at, format_nodes(finding.nodes) or "any node"
-        later = self._select_faults_in_window(finding)
+        groups: list[tuple[float, str, Sequence[FaultSpan]]] = []
         if own:
             which = "In effect" if own[0].is_active(at) else "The last fault before it"
-            yield f"{which} on {where}: {self._list_spans(own, at)}."
-        else:
-            yield f"No fault had touched {where} by then."
+            groups.append((own[0].measure_distance(at), f"{which} on {where}", own))
+        if (later := self._select_faults_in_window(finding)) and finding.is_loss:
+            groups.append((0.0, "Before it was found missing", later))  # the loss may be as late as they
+        elif later:
+            groups.append((later[0].measure_distance(at), f"Afterwards on {where}", later))
         # A fault elsewhere matters to the reader only if it is at least as recent.
         since = min(at, max((one.end for one in own), default=0.0))
         others = _select_latest([one for one in self._faults if not _has_touched(one, finding)], at)
         if others := [one for one in others if one.end >= since]:
             which = "In effect" if others[0].is_active(at) else "The most recent fault was"
-            yield f"{which} elsewhere: {self._list_spans(others, at)}."
-        if later:
-            period = "Before it was found missing" if finding.is_loss else f"Afterwards on {where}"
-            yield f"{period}: {self._list_spans(later, at)}."
+            groups.append((others[0].measure_distance(at), f"{which} elsewhere", others))
+        for _, title, spans in sorted(groups, key=lambda group: group[0]):
+            yield f"{title}: {self._list_spans(spans, at)}."
+            yield from (one.mechanism for one in spans[:_FAULTS_MAX] if one.mechanism)
+        if not own:
+            yield f"No fault had touched {where} by {format_seconds(at)}."
 
     def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that began after the finding's time, and overlap the window of its damage."""

@@ -11,7 +11,13 @@ from splitbrain.harness.faults import timeline
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
-from splitbrain.harness.report.formatting import describe_fault_effect, format_nodes, format_seconds
+from splitbrain.harness.report.formatting import (
+    describe_fault_effect,
+    format_duration,
+    format_nodes,
+    format_seconds,
+)
+from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS
 
 _LEADER_TARGETS = ("leader", "held-leader")
 _VARIANTS = ("condition", "change", "record", "step")
@@ -38,10 +44,16 @@ class FaultSpan:
     """Whether the victim was chosen because the system named it as its leader."""
     leaders: tuple[tuple[float, str | None], ...]
     """The leaders that the system named meanwhile, with their times."""
+    mechanism: str = ""
+    """For a fault at a system call, a sentence that says what it did to the call, and when."""
 
     def is_active(self, at: float) -> bool:
         """Return whether it may have been in effect at the time `at`."""
         return self.requested <= at <= self.end
+
+    def measure_distance(self, at: float) -> float:
+        """Return the seconds between the time `at` and the span, or 0 if it was active then."""
+        return max(self.requested - at, at - self.end, 0.0)
 
 
 def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
@@ -84,12 +96,13 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     is_action = fault.effects.operator_action
     # An action is over when its start completes, unless it continues in the background.
     end_ns = completed_ns if is_action and not value.get("background") else fault.end_ns
-    text, delay = _describe_fault(fault, value, hit, nodes), 0.0
+    text, delay, mechanism = _describe_fault(fault, value, hit, nodes), 0.0, ""
     if firings := _list_firings(value):
         after, node = firings[0]
         if value.get("absence") is None:  # otherwise it began with a kill
             delay = after
         text += f", fired at {format_seconds(fault.begin_ns / 1e9 + after)}" + f" on {node}" * (len(hit) > 1)
+        mechanism = _describe_firing(value, node, fault.begin_ns / 1e9 + after)
     return FaultSpan(
         requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9 + delay,
         begin=fault.begin_ns / 1e9 + delay,
@@ -100,6 +113,7 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
         is_action=is_action,
         was_aimed_at_leader=value.get("target") in _LEADER_TARGETS and "note" not in value,
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
+        mechanism=mechanism,
     )
 
 
@@ -117,6 +131,26 @@ def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str]]:
         for node, call in (fired.items() if isinstance(fired, Mapping) else ())
         if isinstance(call, Mapping) and isinstance(call.get("after"), int | float)
     )
+
+
+def _describe_firing(value: Mapping[str, Any], node: str, at: float) -> str:
+    """Say what happened to the system call that `node` made at the time `at`, or return "" if unknown."""
+    call, action = value["fired"][node], value.get("action")
+    held = call["held"] if isinstance(call.get("held"), int | float) else None
+    if held is not None and call.get("killed"):
+        effect = (
+            f"The call was held for {format_duration(held)} while the node's other threads ran on. "
+            f"Then {node} was killed, at {format_seconds(at + held)}, before the call ran."
+        )
+    elif call.get("killed"):
+        effect = "The node was killed before the call ran."
+    elif action in ERROR_ACTIONS:
+        effect = f"The call did not run, and returned {action}."
+    elif held is not None:
+        effect = f"The call was held for {format_duration(held)} while the node's other threads ran on."
+    else:
+        return ""
+    return f"At {format_seconds(at)}, {node} called {call.get('syscall')} on {call.get('path')}. {effect}"
 
 
 def _describe_fault(fault: Fault, value: Mapping[str, Any], hit: Sequence[str], nodes: Sequence[str]) -> str:

@@ -13,6 +13,7 @@ from splitbrain.harness.report.divergence import Divergence, find_first_divergen
 from splitbrain.harness.report.formatting import format_nodes, format_operation, format_seconds
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
+from splitbrain.harness.verdict import Evidence, Verdict
 
 _CRASH = "An agent crashed"
 _EXPLAINED = ("invalid", "allowed", "crashed", "no liveness")
@@ -36,6 +37,7 @@ class Finding:
     is_loss: bool = False
     reason: str = ""
     """The checker's account of why the event is wrong, if `text` does not say it."""
+    evidence: Evidence | None = None
 
 
 def locate_failures(history: History, results: Results, steps: Sequence[ProtocolEvent]) -> list[Finding]:
@@ -44,7 +46,11 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     if results.outcome not in _EXPLAINED or not len(history):
         return []
     operations = _OperationIndex(history)
-    anomalies = [one for anomaly in rank_anomalies(results) for one in _locate_anomaly(operations, anomaly)]
+    anomalies = [
+        replace(one, evidence=anomaly.evidence)
+        for anomaly in rank_anomalies(results)
+        for one in _locate_anomaly(operations, anomaly)
+    ]
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
     problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
     if any(fault.effects.safety_only for fault in list_injected_faults(history)):
@@ -55,6 +61,14 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     worst = min((one for one in found if one.headline == found[0].headline), key=lambda one: one.at)
     first = min(found, key=lambda one: one.at)
     return [first, worst] if first.at < worst.at else [worst]
+
+
+def order_evidence(results: Results, findings: Sequence[Finding]) -> list[tuple[Verdict, Evidence]]:
+    """Return all evidence: that of the `findings`, the most serious first, and then the rest by its rank."""
+    leading = [one.evidence for one in reversed(findings)] + [one.evidence for one in rank_anomalies(results)]
+    ranks = {id(one): rank for rank, one in reversed(list(enumerate(leading)))}
+    found = [(verdict, one) for verdict in results.verdicts for one in verdict.evidence]
+    return sorted(found, key=lambda pair: ranks.get(id(pair[1]), len(leading)))
 
 
 class _OperationIndex:

@@ -31,14 +31,19 @@ _ALLOWED = {"linearizable": "Stale reads, as allowed"}
 """The headline for a checker's `allowed` verdict. It overrides the one made from the promised model's
 name."""
 
+_SETTINGS = {("set-full", "linearizable"): "setting · stale reads are forbidden"}
+"""The label for each (checker, detail) that is a setting, but whose name reads as a result."""
+
 DETAILS_MAX = 40
+_CUT_MIN, _COUNTED_MIN = 12, 32
+"""The least length to which a value is cut, and the least that leaves room to state its full length."""
 _OUTCOMES = ("", "ok", "fail", "info", "open")
 _NOT_JUDGED = "The run ended before it was judged. The history up to then is shown below."
 
 
 def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     """Return the report's headline, the tone that selects its colour, and one sentence that explains the
-    outcome."""
+    outcome. The sentence is empty if it would only repeat the evidence."""
     if results is None:
         return "Unfinished", "doubt", _NOT_JUDGED
     words, tone = _HEADLINES[results.outcome]
@@ -52,7 +57,7 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
-            why = "the evidence is below."
+            why = ""
     return words, tone, why[:1].upper() + why[1:]
 
 
@@ -105,7 +110,7 @@ def describe_consistency_models(results: Results | None) -> Iterator[str]:
 
 
 def format_value(value: Any, limit: int = 48) -> str:
-    """Format a value in about `limit` characters at most. A truncated value shows its full length."""
+    """Format a value in about `limit` characters at most. If there is room, a cut value shows its length."""
     if value is None:
         return "nothing"
     if isinstance(value, int) and not isinstance(value, bool):
@@ -116,7 +121,18 @@ def format_value(value: Any, limit: int = 48) -> str:
     if isinstance(value, dict) and value and all(isinstance(item, str) for item in value.values()):
         return _format_keys_grouped_by_value(value, limit)
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    return text if len(text) <= limit else f"{text[: limit - 12]}… ({len(text):,} characters)"
+    if limit < _COUNTED_MIN:
+        cut = f"{text[: max(limit, _CUT_MIN) - 1]}…"
+    else:
+        cut = f"{text[: limit - 12]}… ({len(text):,} characters)"
+    return text if len(text) <= max(limit, len(cut)) else cut
+
+
+def list_verdict_details(verdict: Verdict) -> list[tuple[str, str]]:
+    """Return the (name, text) pairs of a checker's card. The faults have a table of their own."""
+    named = {_SETTINGS.get((verdict.checker, name), name): one for name, one in verdict.details.items()}
+    named.pop("faults", None)
+    return flatten_details(named) if named else []
 
 
 def flatten_details(details: Mapping[str, Any]) -> list[tuple[str, str]]:

@@ -324,6 +324,12 @@
     });
   }
 
+  // A picture that is wider than the page opens at the operation in which the violation shows.
+  function revealCulprit(picture) {
+    const bar = picture.querySelector(".culprit, .stuck")?.getBoundingClientRect(), box = picture.getBoundingClientRect();
+    if (bar) picture.scrollLeft += Math.max(0, Math.min(bar.right + 4 - box.right, bar.left - box.left));
+  }
+
   // --- the page -----------------------------------------------------------------------------------------
 
   async function start() {
@@ -338,6 +344,7 @@
   }
 
   all(".picture").forEach(readNotes);
+  all(".evidence .picture").forEach(revealCulprit);
   all(".jump").forEach((button) =>
     button.addEventListener("click", () => jump(Number(button.dataset.start), Number(button.dataset.end))));
   all("[data-do]").forEach((button) => button.addEventListener("click", () => span && act(button.dataset.do)));

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import formatting
+from splitbrain.harness.report.anomalies import reword_summary
 from splitbrain.harness.store import paths
 
 if TYPE_CHECKING:
@@ -75,14 +76,8 @@ def _get_template_environment(directory: Path) -> Environment:
         "seconds": formatting.format_seconds,
         "size": formatting.format_size,
         "moment": formatting.format_timestamp,
-        # Faults have a table of their own.
-        "figures": lambda verdict: (
-            formatting.flatten_details(
-                {name: one for name, one in verdict.details.items() if name != "faults"}
-            )
-            if verdict.details.keys() - {"faults"}
-            else []
-        ),
+        "figures": formatting.list_verdict_details,
+        "reworded": reword_summary,
         "fault_name": formatting.format_fault_name,
         "leaders": formatting.format_leaders,
         "count": lambda number: f"{number:,}",

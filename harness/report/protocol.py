@@ -53,6 +53,7 @@ def build_protocol_diagram_data(
         "broken": broken,
         "why": _explain_violation(results),
         "omitted": steps[0].left_out + len(steps) - len(drawn),
+        "has_gossip": any(step.member or step.about == "gossip" for step in drawn),
         "looked_into": any(step.terms for step in steps),
     }
 

@@ -44,7 +44,7 @@ def test_the_headline_of_a_gossip_failure_has_no_remains_of_the_summary(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lesson(COMMANDS[5], tmp_path, monkeypatch)
-    assert build_headline(store.read_results(tmp_path / "latest"))[2] == "The evidence is below."
+    assert build_headline(store.read_results(tmp_path / "latest"))[2] == ""
 
 
 def test_two_servers_stand_against_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -195,6 +195,15 @@ def test_pictures_of_evidence_tell_what_is_pointed_at(
     assert chromium.execute_script(texts) == 0
 
 
+def test_a_wide_picture_opens_at_the_wrong_operation(chromium: Any, small: Path) -> None:
+    screenshot.open_page(chromium, small, width=390)
+    assert chromium.execute_script(
+        "const bar = document.querySelector('.evidence .culprit'), picture = bar.closest('.picture');"
+        "const inner = bar.getBoundingClientRect(), outer = picture.getBoundingClientRect();"
+        "return picture.scrollLeft > 0 && outer.left <= inner.left && inner.right <= outer.right + 1"
+    )
+
+
 def test_the_charts_follow_dark_and_light(chromium: Any, small: Path) -> None:
     def colours() -> tuple[float, str, str]:
         background, label, bar = chromium.execute_script(

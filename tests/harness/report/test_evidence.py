@@ -53,6 +53,21 @@ def test_the_operation_that_the_sentence_is_about_is_marked() -> None:
     assert (drawn.start, drawn.end) == (0.0, 3.012)
 
 
+def test_long_structures_do_not_push_the_wrong_answer_out_of_sight() -> None:
+    events = [{"revision": number, "key": "a/1"} for number in range(20)]
+    polled = history(
+        (0, "invoke", 0, "watch", {"from": 1}), (1, "ok", 0, "watch", {"from": 1}),
+        (2, "invoke", 0, "poll", None), (3, "ok", 0, "poll", {"events": events}),
+    )  # fmt: skip
+    drawn = evidence.lay_out_diagram(polled, Evidence(summary="", operations=[0, 1, 2, 3]))
+    assert drawn is not None
+    assert [(bar.label, bar.culprit) for bar in drawn.bars] == [
+        ('watch {"from": 1}', False),
+        ("poll …", True),
+    ]
+    assert '{"events"' in drawn.bars[1].title
+
+
 def test_either_event_names_the_operation() -> None:
     assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[0])) == [0]
     assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[1])) == [0]

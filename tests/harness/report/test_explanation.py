@@ -125,8 +125,8 @@ def test_a_loss_names_the_fault_between_the_last_sighting_and_the_first_miss(sto
     first, *context = story.explain(SetFull())
     assert first.endswith("It was still read on n2 at 4.000 s, and was missing on n3 at 7.000 s.")
     assert context == [
-        "No fault had touched n1 by then.",
         "Before it was found missing: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s later.",
+        "No fault had touched n1 by 1.000 s.",
     ]
 
 
@@ -136,8 +136,8 @@ def test_a_fault_on_another_node_is_not_attributed_to_this_one(story: Story) -> 
     story.read_stale_value(5, "n2")
     assert story.explain() == [
         "First wrong event: At 5.000 s, n2 answered “read 1” on key r1 (process 14, begun at 4.998 s).",
-        "No fault had touched n2 by then.",
         "In effect elsewhere: pause of n3, from 3.000 s to 6.000 s, which began 2.00 s earlier.",
+        "No fault had touched n2 by 5.000 s.",
     ]
 
 
@@ -203,6 +203,80 @@ def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("action", "outcome", "effect"),
+    [
+        ("hold-kill", {"held": 0.02, "killed": True},
+         "The call was held for 20.0 ms while the node's other threads ran on. "
+         "Then n2 was killed, at 4.520 s, before the call ran."),
+        ("hold-kill", {"held": 0.02}, "The call was held for 20.0 ms while the node's other threads ran on."),
+        ("kill", {"killed": True}, "The node was killed before the call ran."),
+        ("EIO", {}, "The call did not run, and returned EIO."),
+    ],
+)  # fmt: skip
+def test_what_happened_to_a_system_call_is_said_in_plain_words(
+    story: Story, action: str, outcome: dict[str, Any], effect: str
+) -> None:
+    fired = {"fired": {"n2": {"syscall": "write", "path": "wal/0.log", "after": 1.5, **outcome}}}
+    story.inject("syscall", 3, 6, fired, nodes=["n2"], action=action)
+    story.read_stale_value(5, "n2")
+    assert story.explain()[2] == f"At 4.500 s, n2 called write on wal/0.log. {effect}"
+
+
+@pytest.mark.parametrize(("written", "nearest"), [(4.1, "The last fault before it"), (7.9, "Afterwards")])
+def test_the_nearest_fault_comes_first(story: Story, written: float, nearest: str) -> None:
+    story.inject("kill", 3, 4, nodes=["n3"])
+    story.call(written, "n1", "write", 5, key="r2")
+    story.inject("kill", 8, 9, nodes=["n3"])
+    story.compare(r2={"n1": [5, 6], "n2": [5, 6], "n3": [None, 0]})
+    _, first, _ = story.explain(Replicas())
+    assert first.startswith(nearest)
+
+
+def test_the_evidence_of_a_loss_agrees_with_its_explanation(story: Story) -> None:
+    story.run.add(0.5, "invoke", 99, "add", node="n1", value=0)
+    story.call(1, "n1", "add", 1)
+    story.call(1.5, "n1", "add", 2)
+    story.call(2, "n1", "read", None, [0, 1, 2])
+    story.call(3, "n2", "read", None, [])
+    story.call(9, "n3", "read", None, [])
+    first, *_, last = story.explain(SetFull())
+    assert "“add 1”" in first
+    assert first.endswith("was missing on n2 at 3.000 s.")
+    assert last.startswith("All 2 lost writes")
+    assert run_files.load(story.directory).results.verdicts[0].summary == (
+        "Lost: 1 was acknowledged at 1.000 s (client at n1), and is missing from the read that began at "
+        "8.998 s (client at n3) (2 more elements likewise). It has been missing since the read that ended at "
+        "3.000 s (client at n2). Of the 3 lost elements, 2 had an acknowledged add."
+    )
+
+
+def test_a_compare_and_set_is_not_called_a_read_and_the_headline_has_the_first_evidence(story: Story) -> None:
+    story.read_stale_value(5, "n2")
+    story.call(6, "n1", "write", 1, key="r2")
+    story.call(7, "n1", "write", 2, key="r2")
+    story.call(7.5, "n1", "read", None, 2, key="r2")
+    story.call(8, "n2", "cas", [1, 3], key="r2")
+    story.explain()
+    page = report.write(story.directory).read_text()
+    assert "A compare-and-set succeeded on an overwritten value</h1>" in page
+    assert "Stale read on key r2" not in page
+    shown = page[page.index('<section id="evidence"') :]
+    assert shown.index("Stale compare-and-set on key r2") < shown.index("Stale read on key r1")
+
+
+@pytest.mark.parametrize("has_gossip", [False, True])
+def test_gossip_is_offered_only_if_the_nodes_gossiped(story: Story, has_gossip: bool) -> None:
+    story.read_stale_value(5, "n2")
+    story.explain()
+    steps = [{"node": "n1", "at": 1.0, "role": "leader", "term": 1}]
+    steps += [{"node": "n1", "at": 2.0, "to": "n2", "about": "gossip"}] * has_gossip
+    protocol_trace.write(story.directory, steps, began=0.0)
+    page = report.write(story.directory).read_text()
+    assert 'value="raft" checked' in page
+    assert ('value="gossip"' in page) == has_gossip
+
+
 def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(story: Story) -> None:
     story.read_stale_value(12, "n3")
     story.call(8, "n1", "write", 5, key="r2")
@@ -216,8 +290,8 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
         "First wrong event: n3 differs from the other replicas: at the end, key r2 is missing on n3, but "
         "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged on n1 "
         "at 8.000 s. Of the 2 differing keys, no other has an older known write.",
-        "No fault had touched n3 by then.",
         "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms later.",
+        "No fault had touched n3 by 8.000 s.",
     ]
     headline, _, why = formatting.build_headline(run_files.load(story.directory).results)
     assert headline == "Replicas have diverged"

@@ -169,7 +169,20 @@ def test_a_verdict_that_says_only_its_evidence_is_no_empty_sentence() -> None:
     evidence = Evidence(summary="Lost: 3 was acknowledged.")
     lost = Verdict(checker="set-full", valid="invalid", summary=evidence.summary, evidence=[evidence])
     judged = msgspec.structs.replace(results("invalid", lost), summary=f"set-full: {evidence.summary}")
-    assert formatting.build_headline(judged)[2] == "The evidence is below."
+    assert formatting.build_headline(judged)[2] == ""
+
+
+def test_a_cut_value_is_shorter_than_the_value() -> None:
+    for limit in range(1, 60):
+        for length in range(80):
+            shown = formatting.format_value("x" * length, limit)
+            assert shown == "x" * length or len(shown) < length
+    assert formatting.format_value(["leases/10a"] * 9, 24).startswith("[leases/10a, leases/10a")
+
+
+def test_a_setting_of_a_checker_does_not_read_as_its_result() -> None:
+    verdict = Verdict(checker="set-full", valid="invalid", summary="", details={"linearizable": True})
+    assert formatting.list_verdict_details(verdict) == [("setting · stale reads are forbidden", "true")]
 
 
 def test_durations_have_three_digits_and_a_unit() -> None:
