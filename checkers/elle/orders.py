@@ -242,7 +242,8 @@ def refute_all_write_orders(
 def find_acyclic_transaction_order(
     turn: NDArray[np.int64], history: HistoryWithDependencies, family: str, level: int
 ) -> list[int] | None:
-    """Return an order of the transactions that causes no cycle of the type `family`, such as "G2".
+    """Search for an order of each key's writes that leaves no dependency cycle of the type `family`, such as
+    "G2". Return the transactions in a matching order.
 
     `turn[t]` is a guessed position for transaction t, and the search tries that order first. `level` 1 adds
     process order to the dependencies, and 2 adds real-time order. Return None if there is no such order, or

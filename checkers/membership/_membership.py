@@ -248,8 +248,8 @@ def _apply_graceful_leave(
     """Yield the cluster states in `known`, changed so that a node that left gracefully counts as dead.
 
     The node is dead from the end of its leave until it starts to rejoin. While the leave or the rejoin is in
-    progress, the node may or may not be running. Such a period is replaced by two states of zero length: one
-    with the node and one without.
+    progress, the node may or may not be running. Such a period yields only two instants: the state before the
+    change at its start, and the state after the change at its end.
     """
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone

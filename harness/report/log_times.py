@@ -83,7 +83,7 @@ class LogClock:
         return None
 
     def _read_stamp(self, match: re.Match[str]) -> Iterator[float]:
-        """Yield the timestamp in seconds since the run began: if it has no zone, in the run's and in UTC."""
+        """Yield the timestamp in seconds since the run began. Without a zone, try the run's zone and UTC."""
         if self._began is not None and (moment := _parse_stamp(match)):
             for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:
                 yield (moment.replace(tzinfo=zone) - self._began).total_seconds()

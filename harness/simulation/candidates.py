@@ -121,7 +121,7 @@ def keep_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[Scri
 
 
 def _choose_time_limit(steps: Sequence[ScriptStep], speed: int) -> float:
-    """Return a time limit that has room for two rounds, if a replay can still do two runs."""
+    """Return a time limit for 2.5 passes through `steps`, but short enough for two runs in one replay."""
     return max(
         TRIAL_SECONDS, min(float(math.ceil(2.5 * compute_round_seconds(steps))), 2 * TRIAL_SECONDS * speed)
     )

@@ -434,7 +434,7 @@ def _generate_candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenar
 
 
 def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
-    """Return a copy of the scenario that has only the nodes in `kept`. `servers` is its number of servers.
+    """Return a copy of the scenario that has only the nodes in `kept`. `servers` of them are servers.
 
     The kept nodes are renamed n1, n2 and so on. The other nodes lose their operations, and are removed from
     the faults.

@@ -273,7 +273,10 @@ async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: s
 async def run_query(
     cluster: Cluster, node: str, statement: str, parameters: str = "", timeout: float = _QUERY_SECONDS
 ) -> list[tuple[Any, ...]]:
-    """Return the rows of a statement on the node's server. Raises Refused, Indeterminate or TimeoutError."""
+    """Return the rows of a statement on the node's server. Raises Refused, Indeterminate or TimeoutError.
+
+    `parameters` has options for the session, as in "-c name=value", and not values for the statement.
+    """
     from splitbrain.harness.systems.postgres_client import PostgresAdminSession  # its library may be missing
 
     async with asyncio.timeout(timeout):

@@ -158,7 +158,7 @@ class SyscallSupervisor:
             self._is_filtering_children = False
 
     def _install_filter(self) -> None:
-        """Install the filter in a new child, and pass its listener to the init."""
+        """In a forked child, install the seccomp filter and send its descriptor to the node's init process."""
         if self._is_filtering_children:
             listener = seccomp.install_filter(self._filter, _FILTER_FLAGS)
             socket.send_fds(self._to_init, [b"."], [listener])
@@ -189,7 +189,10 @@ class SyscallSupervisor:
             return self._outcome
 
     def end_hold(self) -> None:
-        """Do now what is due at the end of a hold. A held thread can be neither stopped nor traced."""
+        """Let a held call proceed now, or kill the node if the fault is a `hold-kill`.
+
+        A held thread can be neither stopped nor traced.
+        """
         with self._lock:
             self._end_hold()
 
