@@ -287,7 +287,7 @@ def _describe_node_and_time(event: Op) -> str:
     return f"on {event.node} at {event.time / 1e9:.3f} s"
 
 
-def _locate_anomalies(anomalies: Sequence[_Anomaly]) -> dict[str, Any]:
+def _build_affected_event_details(anomalies: Sequence[_Anomaly]) -> dict[str, Any]:
     """Return the details that list the acknowledgements of lost messages, or else the wrong responses."""
     if anomalies[0].kind == "lost":
         first = min(anomalies, key=lambda one: one.events[0].index)
@@ -309,6 +309,6 @@ def _anomalies_to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
         details={
             "kind": first.kind,
             "messages": [one.message for one in anomalies[:_EXAMPLES_MAX]],
-            **_locate_anomalies(anomalies),
+            **_build_affected_event_details(anomalies),
         },
     )

@@ -41,12 +41,14 @@ def resolve_specified_initial_values(history: History, initial: Any) -> dict[int
     if initial is INFER_INITIAL:
         return {}
     if isinstance(initial, Mapping):
-        found = match_initial_keys(initial, history.keys)
+        found = convert_initial_keys_to_history_types(initial, history.keys)
         return {key: found.get(name) for key, name in enumerate(history.keys)}
     return dict.fromkeys(range(len(history.keys)), initial)
 
 
-def match_initial_keys(initial: Mapping[Any, Any], history_keys: Collection[Any]) -> dict[Any, Any]:
+def convert_initial_keys_to_history_types(
+    initial: Mapping[Any, Any], history_keys: Collection[Any]
+) -> dict[Any, Any]:
     """Return a copy of the map `initial`, with its keys converted to match `history_keys`.
 
     `initial` may come from JSON, whose keys are always strings. So `{"1": 5}` becomes `{1: 5}` if the history

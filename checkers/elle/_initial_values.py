@@ -24,7 +24,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import match_initial_keys
+from splitbrain.checkers._common.initial_values import convert_initial_keys_to_history_types
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.transactions import (
@@ -134,7 +134,7 @@ def _resolve_initial_values(transactions: Transactions, initial: Any) -> Sequenc
         for name, held in initial.items()
     }
     try:
-        found = match_initial_keys(specified, names)
+        found = convert_initial_keys_to_history_types(specified, names)
     except NotARegister as error:
         raise NotTransactions(str(error)) from None
     return [(key, found.get(name)) for key, name in enumerate(names)]

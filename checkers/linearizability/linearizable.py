@@ -53,9 +53,9 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import (
     annotate_with_initial_values,
+    convert_initial_keys_to_history_types,
     find_candidate_initial_values,
     infer_initial_values,
-    match_initial_keys,
     resolve_specified_initial_values,
 )
 from splitbrain.checkers._common.register_columns import (
@@ -158,7 +158,9 @@ class Linearizable:
     def _build_model(self, history: History) -> Model:
         model = model_named(self.model)
         if isinstance(model, MultiRegister) and isinstance(self.initial, Mapping):
-            return model.with_initial_value(match_initial_keys(self.initial, model.keys(history)))
+            return model.with_initial_value(
+                convert_initial_keys_to_history_types(self.initial, model.keys(history))
+            )
         if self.initial is INFER_INITIAL or (self.initial is None and not isinstance(model, MultiRegister)):
             return model
         return model.with_initial_value(self.initial)

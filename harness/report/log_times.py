@@ -73,7 +73,7 @@ class LogClock:
             return None
         is_coarse = match["fraction"] is None
         slack = _SLACK_SECONDS + is_coarse
-        for stamp in self._read_stamp(match):
+        for stamp in self._list_candidate_run_seconds(match):
             if times := sorted(self._undo_skew(stamp, slack)):
                 ordered = [one for one in times if one >= previous - slack] or times[-1:]
                 at = ordered[0]
@@ -82,7 +82,7 @@ class LogClock:
                 return LineTime(round(at, 6), is_coarse or ordered[-1] - ordered[0] > _SLACK_SECONDS)
         return None
 
-    def _read_stamp(self, match: re.Match[str]) -> Iterator[float]:
+    def _list_candidate_run_seconds(self, match: re.Match[str]) -> Iterator[float]:
         """Yield the timestamp in seconds since the run began. Without a zone, try the run's zone and UTC."""
         if self._began is not None and (moment := _parse_stamp(match)):
             for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:

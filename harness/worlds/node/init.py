@@ -197,7 +197,7 @@ class _InitProcess:
     def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
         if self._syscalls is not None and request["op"] in ("pause", "clock", "time"):
-            self._syscalls.end_hold()
+            self._syscalls.release_held_call_or_kill()
         # Reap first, so that earlier exits are not attributed to this request.
         self.reap_children()
         match request["op"]:
@@ -365,7 +365,7 @@ class _InitProcess:
             self._fast_clock.resume_stopped_threads()
         if self._syscalls is not None and self._syscalls.has_killed:
             self._kill_all()
-            self._syscalls.acknowledge_kill()
+            self._syscalls.clear_has_killed()
         if self._faults is not None and self._faults.has_no_power:
             self._kill_all()
             for step in ("abort", "lose"):

@@ -166,11 +166,11 @@ class SyscallSupervisor:
 
     @property
     def has_killed(self) -> bool:
-        """Whether the fault has killed the node, and `acknowledge_kill` has not been called since."""
+        """Whether the fault has killed the node, and `clear_has_killed` has not been called since."""
         with self._lock:
             return self._has_killed
 
-    def acknowledge_kill(self) -> None:
+    def clear_has_killed(self) -> None:
         with self._lock:
             self._has_killed = False
 
@@ -188,7 +188,7 @@ class SyscallSupervisor:
             self._fault = None
             return self._outcome
 
-    def end_hold(self) -> None:
+    def release_held_call_or_kill(self) -> None:
         """Let a held call proceed now, or kill the node if the fault is a `hold-kill`.
 
         A held thread can be neither stopped nor traced.
@@ -218,7 +218,7 @@ class SyscallSupervisor:
         if (held := self._held) is not None:
             timeout_ms = (held.since + held.fault.hold - time.monotonic()) * 1000
             if timeout_ms <= 0:
-                self.end_hold()
+                self.release_held_call_or_kill()
                 return
         for fd, events in poll.poll(timeout_ms):
             if fd == self._from_children.fileno():

@@ -71,7 +71,7 @@ def main(control: io.FileIO, arguments: None) -> None:
             raise ImportError(data.decode())
         return data
 
-    watchdog.exit_with_watchdog()
+    watchdog.arrange_exit_when_watchdog_exits()
     for work in (relay_from_harness, relay_to_harness):
         threading.Thread(target=work, daemon=True).start()
     sys.meta_path.append(_RemoteFinder(call_harness))

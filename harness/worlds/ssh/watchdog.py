@@ -73,7 +73,7 @@ class HostUnavailableError(SystemExit):
 # --- Shared by all of a run's programs ---------------------------------------------------------------------
 
 
-def exit_with_watchdog() -> None:
+def arrange_exit_when_watchdog_exits() -> None:
     """Make this process exit when the host's watchdog process exits.
 
     Otherwise this process could run forever, because it may never notice that its SSH connection is lost.
@@ -103,7 +103,7 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
     except (HostUnavailableError, OSError) as error:
         _send_json({"error": str(error)})
         return
-    exit_with_watchdog()
+    arrange_exit_when_watchdog_exits()
     _send_json(greeting)
     threading.Thread(
         target=_copy_until_eof_and_exit, args=(control.fileno(), watchdog.fileno()), daemon=True
