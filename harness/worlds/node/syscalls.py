@@ -158,7 +158,7 @@ class SyscallSupervisor:
             self._is_filtering_children = False
 
     def _install_filter(self) -> None:
-        """In a forked child, install the seccomp filter and send its descriptor to the node's init process."""
+        """In a forked child, install the seccomp filter and send its descriptor to the node's init."""
         if self._is_filtering_children:
             listener = seccomp.install_filter(self._filter, _FILTER_FLAGS)
             socket.send_fds(self._to_init, [b"."], [listener])
