@@ -83,8 +83,10 @@ def test_ones_own_class_is_found_in_the_current_directory(own: str) -> None:
         ("Forgetful", "recovery_bound"),
         (
             "Structural",
-            "await_ready, bugs, datacenters_max, fault_seconds, files, form, install, knobs, kv, leader, "
-            "members, membership_bounds, missing, recovery_bound, settings, settled, start, version",
+            "await_ready, datacenters_max, draw_random_settings, fault_seconds, find_setup_problem, "
+            "get_data_file_patterns, has_finished_recovering, install, join_nodes_into_cluster, leader, "
+            "list_deliberate_bugs, membership_bounds, open_key_value_client, read_member_statuses, "
+            "recovery_bound, settings, start, version",
         ),
     ],
 )
@@ -97,7 +99,9 @@ def test_a_system_that_has_forgotten_a_method_is_none(own: str, name: str, lacki
 
 
 def test_a_workload_that_has_forgotten_a_method_is_none(own: str) -> None:
-    with pytest.raises(UnknownName, match=r"lacks checkers, generator, open, probe: splitbrain.Workload"):
+    with pytest.raises(
+        UnknownName, match=r"lacks checkers, generator, make_probe_operation, open: splitbrain.Workload"
+    ):
         find_workload(f"{own}:Idle")
 
 

@@ -18,7 +18,7 @@ from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.ssh.cluster import Ssh
 from splitbrain.nemesis import FaultTiming, build_package
-from tests.nemesis.test_syscall import ProbeSystem, append_until_killed
+from tests.nemesis.probe_system import ProbeSystem, append_until_killed
 from tests.support.privileges import require_syscall_faults
 
 ABLE = SYSCALL_CAPABILITIES | {"kill", "pause", "message order"}

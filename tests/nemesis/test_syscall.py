@@ -15,21 +15,17 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds.conformance import Probes
-from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS, PROBE_ARGUMENTS
+from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
 from splitbrain.harness.worlds.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, FileCallCount
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
 from splitbrain.nemesis.syscall import SyscallNemesis, build_syscall_package
+from tests.nemesis.probe_system import ProbeSystem, append_until_killed
 from tests.support.privileges import require_syscall_faults
 
 NODES = ("n1",)
 ABLE = SYSCALL_CAPABILITIES | {"kill"}
 KILL_AT_SECOND_WRITE = {"nodes": ["n1"], "call": "write", "file": "kept", "ordinal": 2, "action": "kill"}
-
-
-class ProbeSystem(Memory):
-    async def start(self, cluster, options, node):
-        await cluster.start(node, [*cluster.python(node), *PROBE_ARGUMENTS], {})
 
 
 def build(names, capabilities=ABLE, seed=1, **timing):
@@ -61,18 +57,6 @@ def run_on_probe(directory, names, scenario):
             await cluster.close()
 
     asyncio.run(main())
-
-
-async def append_until_killed(probes):
-    """Append 1, 2 and so on, and return when the node has exited."""
-    cluster, before = probes.cluster, len(probes.cluster.exits)
-    exited = asyncio.Event()
-    cluster.on_exit(lambda _: exited.set())
-    with pytest.raises(ConnectionResetError):
-        for number in range(1, 10):
-            await probes.ask("n1", "append", str(number))
-    await exited.wait()
-    assert [record.expected for record in cluster.exits[before:]] == [True]
 
 
 def test_a_drawn_fault_hits_a_written_file_and_its_record_repeats_it(tmp_path):

@@ -12,53 +12,14 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
-from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.report import formatting, run_files, run_logs
 from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
-from splitbrain.harness.run.checking import judge
 from splitbrain.harness.store import ProblemRecord, protocol_trace
 from splitbrain.harness.suite.run import explain_failure
+from tests.harness.report.stories import Story
 
 ISOLATE_N2 = [["n2", "n1"], ["n1", "n2"], ["n2", "n3"], ["n3", "n2"]]
-
-
-class Story:
-    """A run of three nodes, written event by event."""
-
-    def __init__(self, run: Any, directory: Path) -> None:
-        self.run, self.directory = run, directory
-        run.events, run.logs, run.results = [], {}, None
-
-    def call(self, at: float, node: str, f: str, value: Any = None, result: Any = None, **more: Any) -> None:
-        process = len(self.run.events)
-        self.run.add(at - 0.002, "invoke", process, f, node=node, value=value, **more)
-        self.run.add(at, "ok", process, f, node=node, value=value if result is None else result, **more)
-
-    def act(self, at: float, f: str, value: Any) -> None:
-        self.run.add(at - 0.001, "info", "nemesis", f)
-        self.run.add(at, "info", "nemesis", f, value=value)
-
-    def inject(self, kind: str, begin: float, end: float, stop: Any = None, **value: Any) -> None:
-        self.act(begin, f"start-{kind}", value)
-        self.act(end + 0.001, f"stop-{kind}", {"cut": [], "nodes": value.get("nodes", []), **(stop or {})})
-
-    def read_stale_value(self, at: float, node: str) -> None:
-        self.call(0.1, "n1", "write", 1, key="r1")
-        self.call(0.2, "n1", "write", 2, key="r1")
-        self.call(0.3, "n1", "read", None, 2, key="r1")
-        self.call(at, node, "read", None, 1, key="r1")
-        self.call(30, "n1", "write", 3, key="r0")
-
-    def compare(self, **differences: Any) -> None:
-        found = {"differing": len(differences), "differences": differences}
-        self.act(40, COMPARE, {"nodes": ["n1", "n2", "n3"], "keys": 9, "waited": 5.0, **found})
-
-    def explain(self, *checkers: Any, problems: Any = ()) -> list[str]:
-        results = judge(History(self.run.ops()), checkers or [Linearizable("cas-register")], problems)
-        self.run.write(self.directory)
-        (self.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))
-        return explain_run(self.directory)
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.report.explanation import explain_run
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.store import ProblemRecord, protocol_trace
-from tests.harness.report.test_explanation import Story
+from tests.harness.report.stories import Story
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def test_missed_syscall_fault_touched_nothing(story):
     )
     lose(story)
     text = story.explain(SetFull())
-    assert "No fault had touched n1 by then." in text, text
+    assert "No fault had touched n1 by 1.000 s." in text, text
 
 
 def test_key_zero(story):

@@ -458,7 +458,7 @@ def test_a_node_that_has_crashed_holds_up_neither_final_reads_nor_the_look_at_co
     def note(name: str) -> None:
         began[name] = time.monotonic()
 
-    bench.observer.phase = note  # type: ignore[method-assign]
+    bench.observer.on_phase = note  # type: ignore[method-assign]
     bench.drive()
     assert began["close"] - began["final"] < 5
 
