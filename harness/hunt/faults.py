@@ -190,7 +190,7 @@ class _FaultSampler:
         names = [f"{NETWORK.name}:held=true+links={links}", *self._draw_maintenance_operations()]
         if MEMBERSHIP.name in self._kinds and self._random.random() < _COMPANION_CHANCE:
             names.append(self._add_random_target(MEMBERSHIP.name))
-        return self.draw_timing_for_faults(names, _BRIEF[1:] + _LONG)
+        return self.draw_timing_for_faults(names, _BRIEF + _LONG[:3], _QUIET[:3])
 
     def draw_syscall_faults(self) -> TrialFaults | None:
         """Draw holds and kills at the file calls of nodes that run, recover or catch up."""
@@ -201,7 +201,9 @@ class _FaultSampler:
         names = [*(f"{SYSCALL.name}:{part}" for part in parts), *self._draw_maintenance_operations()]
         if phase == CATCH_UP:  # the node is down for half of the time
             return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[:3])
-        faults = self.draw_timing_for_faults(names, _LONG[:2], _QUIET[:3])
+        # A fault at a frequent call fires at once, and only a rare call needs time.
+        durations = (_BRIEF[2], _BRIEF[2], _LONG[0]) if phase == RUNNING else _LONG[:2]
+        faults = self.draw_timing_for_faults(names, durations, _QUIET[:2])
         return replace(faults, needs_loss_detection=phase == RUNNING)
 
     def draw_syscall_fault_after_operator_action(self) -> TrialFaults | None:
