@@ -65,7 +65,7 @@ _ZOOKEEPER = "https://github.com/apache/zookeeper"
 
 _LOST = r"set-full/lost|linearizable/lost-write|stream/(lost|misplaced)|unique-ids/duplicate"
 _DIVERGED = r"replicas/diverged|stream/divergent"
-_REMOVAL = "peer-removal|scaling|membership"
+_REMOVAL = "peer-removal|scaling|membership(?!:restart|:hand-over)"
 
 # fmt: off
 ROWS = (
