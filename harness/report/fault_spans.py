@@ -1,4 +1,4 @@
-"""Lists a run's faults and operator actions with the nodes that they touched, and describes them in words."""
+"""Lists a run's faults and operator actions with the nodes that they touched, and a description of each."""
 
 from __future__ import annotations
 
