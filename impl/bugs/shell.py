@@ -101,12 +101,14 @@ class ChecksWhenProposed(Driver):
 
 
 class AppliesByChance(StateMachine):
-    """Bug 62. A command's effect depends on the server that applies it."""
+    """Bug 62. A command's effect depends on when a server applies it."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode_command(data)
         if isinstance(command, Set):
-            data = encode_command(msgspec.structs.replace(command, flags=id(self) % 1000))
+            # The event loop's clock repeats in the simulator, so a seed always gives the same states.
+            microseconds = int(asyncio.get_running_loop().time() * 1e6)
+            data = encode_command(msgspec.structs.replace(command, flags=microseconds))
         return super().apply(index, data)
 
 

@@ -63,6 +63,18 @@ def test_the_same_hunt_finds_nothing_in_the_agent_itself(mutant: Mutant) -> None
         assert run_seed(plan, mutant.workload, seed).failure is None
 
 
+@pytest.mark.parametrize(
+    "mutant",
+    [one for one in MUTANTS if campaigns.IS_NIGHTLY or one.name == "AppliesByChance"],
+    ids=lambda mutant: mutant.name,
+)
+def test_a_seed_of_a_known_bug_gives_the_same_result_each_time(mutant: Mutant) -> None:
+    """A bug that took its values from memory addresses failed differently in each run."""
+    plan = msgspec.structs.replace(mutant.plan(), time_limit=4.0)
+    first, second = (run_seed(plan, mutant.workload, 0) for _ in range(2))
+    assert (first.summary, first.scenario) == (second.summary, second.scenario)
+
+
 def test_every_bug_of_the_catalogue_exists_and_has_its_row() -> None:
     """The catalogue named a bug that was never written. Only the nightly hunt would have failed."""
     page = (Path(__file__).parents[3] / "docs/reference/known-bugs.md").read_text()
