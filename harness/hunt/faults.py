@@ -15,6 +15,7 @@ from splitbrain.harness.faults.kinds import (
     POWER,
     SYSCALL,
     UPGRADE,
+    FaultKind,
     get_fault_kind,
 )
 from splitbrain.harness.hunt.experience import TrialStatistics
@@ -36,6 +37,8 @@ _LONGEST = 3.0
 """A fault that outlasts slower timers too, such as those of sessions and idle connections."""
 _QUIET = (0.1, 0.15, 0.25, 0.25, 0.4, 0.6)
 """From the end of a fault to the next one of its kind."""
+_SHORT_QUIET = (0.02, 0.04, 0.04, 0.07, 0.1)
+"""The same after a fault that causes neither a failover nor a restart, and so needs no recovery."""
 
 _DELAYS_SECONDS = (0.0, 0.003, 0.02, 0.1, 0.5)
 """The longest delay from a moment to its fault. Some work takes a millisecond, and some a second."""
@@ -82,6 +85,7 @@ def draw_faults(
     styles: dict[Callable[[], TrialFaults | None], int] = {
         draw.draw_independent_faults: 10,
         draw.draw_back_to_back_faults: 8,
+        draw.draw_flapping_faults: 5,
         draw.draw_fault_after_operator_action: 7,
         draw.draw_whole_cluster_kills: 2,
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
@@ -135,6 +139,14 @@ class _FaultSampler:
         kinds = self._draw_fault_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
         names = [*map(self._add_random_target, kinds), *self._draw_maintenance_operations()]
         return self.draw_timing_for_faults(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
+
+    def draw_flapping_faults(self) -> TrialFaults | None:
+        """Draw several fault types that come and go faster than the system reacts. They catch requests,
+        retransmissions and maintenance halfway, many times in one trial."""
+        possible = [name for name in self._kinds if not _needs_restart(get_fault_kind(name))]
+        kinds = self._draw_fault_kinds(possible, self._random.randint(2, 3))
+        names = [*map(self._add_random_target, kinds), *self._draw_maintenance_operations()]
+        return self.draw_timing_for_faults(names, _BRIEF) if kinds else None
 
     def draw_back_to_back_faults(self) -> TrialFaults | None:
         """Draw faults that follow each other closely (`nemesis.sequences`)."""
@@ -190,7 +202,7 @@ class _FaultSampler:
         names = [f"{NETWORK.name}:held=true+links={links}", *self._draw_maintenance_operations()]
         if MEMBERSHIP.name in self._kinds and self._random.random() < _COMPANION_CHANCE:
             names.append(self._add_random_target(MEMBERSHIP.name))
-        return self.draw_timing_for_faults(names, _BRIEF + _LONG[:3], _QUIET[:3])
+        return self.draw_timing_for_faults(names, _BRIEF + _LONG[:3], _SHORT_QUIET[1:] + _QUIET[1:3])
 
     def draw_syscall_faults(self) -> TrialFaults | None:
         """Draw holds and kills at the file calls of nodes that run, recover or catch up."""
@@ -287,16 +299,26 @@ class _FaultSampler:
         self,
         names: Sequence[str],
         durations: Sequence[float] = _BRIEF * 2 + _LONG,
-        quiets: Sequence[float] = _QUIET,
+        quiets: Sequence[float] | None = None,
     ) -> TrialFaults:
         """Return a `TrialFaults` with the given names, and a random fault duration and pause between faults.
 
         The pause grows with the number of fault types that isolate nodes, so that the system still has time
         to serve requests.
         """
-        duration, quiet = self._random.choice(durations), self._random.choice(quiets)
-        isolating = sum(get_fault_kind(name.partition(":")[0]).isolates_nodes for name in names)
+        kinds = [get_fault_kind(name.partition(":")[0]) for name in names]
+        duration = self._random.choice(durations)
+        quiet = self._random.choice(quiets or self._list_quiet_times(kinds, duration))
+        isolating = sum(kind.isolates_nodes for kind in kinds)
         return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
+
+    def _list_quiet_times(self, kinds: Sequence[FaultKind], duration: float) -> Sequence[float]:
+        """Return the times between two faults that suit the recovery which these faults need."""
+        if duration not in _BRIEF:
+            return _QUIET
+        if not any(map(_needs_restart, kinds)):
+            return _SHORT_QUIET
+        return _QUIET[:4] if self._has_peers else _QUIET
 
     def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
         left, drawn = list(possible), []
@@ -326,6 +348,10 @@ class _FaultSampler:
 
     def _shuffle_entries(self, entries: Sequence[EntryRecord]) -> list[EntryRecord]:
         return self._random.sample(entries, len(entries))
+
+
+def _needs_restart(kind: FaultKind) -> bool:
+    return kind.kills or kind.restarts != "never"
 
 
 def _get_fault_weight(name: str) -> int:

@@ -29,7 +29,7 @@ class StartFailureDetector:
         """Record a finished trial, and raise HuntAborted if start-up failures make the hunt pointless.
 
         The hunt stops if its first trial did not start, if the system does not start with the settings of its
-        search space, or if IN_A_ROW_MAX trials in a row did not start.
+        search space, or if IN_A_ROW_MAX trials in a row did not start. A drawn speed excuses a trial.
         """
         entries, why = self._record.entries, _get_start_failure_reason(ended)
         # Otherwise the worker was killed, or a dependency or disk space was missing.
@@ -38,10 +38,14 @@ class StartFailureDetector:
             what = f"{ended.system} does not start" if is_systems_fault else "the first trial could not run"
             raise HuntAborted(_describe_start_failure(what, ended))
         if (is_systems_fault or ended.state == "skipped") and ended is entries[1]:
-            self._suspects_settings = bool(_get_setting_arguments(ended) - _get_setting_arguments(entries[0]))
+            self._suspects_settings = bool(
+                _get_arguments(ended, "setting") - _get_arguments(entries[0], "setting")
+            )
         if self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
             raise HuntAborted(_describe_start_failure(what, entries[1]))
+        if why is not None and _get_arguments(ended, "speed") != _get_arguments(entries[0], "speed"):
+            return  # later trials draw a lower speed (`harness.hunt.speed`)
         self._in_a_row = 0 if why is None else self._in_a_row + 1
         if self._in_a_row >= IN_A_ROW_MAX and not self._suspects_settings:
             what = "did not start" if is_systems_fault else "could not run"
@@ -54,8 +58,8 @@ def _get_start_failure_reason(entry: EntryRecord) -> str | None:
     return entry.reason if entry.outcome is None else None
 
 
-def _get_setting_arguments(entry: EntryRecord) -> set[str]:
-    return {word for word in entry.options if word.startswith("--setting=")}
+def _get_arguments(entry: EntryRecord, option: str) -> set[str]:
+    return {word for word in entry.options if word.startswith(f"--{option}=")}
 
 
 def _describe_start_failure(what: str, entry: EntryRecord) -> str:

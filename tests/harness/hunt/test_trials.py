@@ -4,13 +4,14 @@ import shlex
 import sys
 from dataclasses import replace as replace_field
 from random import Random
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.faults import draw_faults
+from splitbrain.harness.hunt.obstacles import IN_A_ROW_MAX, HuntAborted, StartFailureDetector
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import draw_trial
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
@@ -138,6 +139,27 @@ def test_a_hundred_trials_have_every_shape_of_fault():
     durations = [get_option_value(one, "fault-duration") / space.fault_seconds for one in options]
     assert min(durations) < 0.05 and max(durations) > 1
     assert max(get_option_value(one, "rate") for one in options) >= 400
+
+
+def test_only_faults_that_need_no_recovery_follow_each_other_at_once():
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    options = parse_options([], "hunt")
+    drawn = [draw_faults(space, options, 3, TrialStatistics(), Random(seed)) for seed in range(300)]
+    dense = [faults for faults in drawn if faults.duration + faults.quiet < 0.11]
+    kinds = {name.partition(":")[0] for faults in dense for name in faults.names}
+    assert {"partition", "pause", "network"} <= kinds
+    assert not kinds & {"kill", "power", "membership", "crash-point"}
+
+
+def test_trials_that_do_not_start_at_a_drawn_speed_do_not_stop_the_hunt():
+    first = replace(draw_trial(build_trial_space(SIMULATED), 0), state="done", outcome="valid")
+    dead = replace(first, outcome="setup failed", summary="no leader")
+    detector = StartFailureDetector(SimpleNamespace(entries=[first, replace(first)]))
+    for _ in range(IN_A_ROW_MAX):
+        detector.record_trial_or_abort(replace(dead, options=[*dead.options, "--speed=4"]))
+    with pytest.raises(HuntAborted):
+        for _ in range(IN_A_ROW_MAX):
+            detector.record_trial_or_abort(dead)
 
 
 def test_a_single_node_often_loses_power_while_its_disk_is_slow():
@@ -280,7 +302,7 @@ def test_faults_aim_at_an_event_with_the_settings_that_made_it_happen(declare):
     declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])], events={"sync": "synced"}))
     space = build_trial_space([*OWN, "--workload=set"])
     experience = TrialStatistics([judged(draw_trial(space, 0, "all"), events=["sync"])])
-    drawn = [draw_trial(space, seed, "some", experience) for seed in range(60)]
+    drawn = [draw_trial(space, seed, "some", experience) for seed in range(150)]
     aimed = [trial for trial in drawn if moment_of(trial).endswith(":synced")]
     assert aimed
     assert all("--setting=batch=1" in trial.options for trial in aimed)
