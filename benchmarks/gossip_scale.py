@@ -133,7 +133,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     quiet = alarms(pool, seconds)
     cpu_seconds = time.process_time() - began
 
-    spread_ns = formulas.dissemination_bound_ns(LAN, agents + 1)
+    spread_ns = formulas.compute_dissemination_bound_ns(LAN, agents + 1)
     spreads = []
     for number in range(EVENTS):
         name = f"event {number}"
@@ -150,7 +150,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
         pool.kill(name)
     survivors = len(pool.list_live_agents())
     wanted = {f"suspected {name}": 1 for name in victims} | {f"failed {name}": survivors for name in victims}
-    times = follow(pool, _change, wanted, formulas.detection_bound_ns(LAN, agents + 1))
+    times = follow(pool, _change, wanted, formulas.compute_failure_detection_bound_ns(LAN, agents + 1))
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
     gc.unfreeze()  # frozen objects are never collected
@@ -223,7 +223,9 @@ def spread(figures: Figures, share: float) -> float:
 def rows(figures: Figures) -> list[tuple[str, str, str]]:
     """Return the table's rows as (metric, measured value, expected value)."""
     agents = figures.agents
-    shortest_ns = formulas.suspicion_timeout_min_ns(LAN.suspicion_multiplier, agents, LAN.probe_interval_ns)
+    shortest_ns = formulas.compute_suspicion_timeout_min_ns(
+        LAN.suspicion_multiplier, agents, LAN.probe_interval_ns
+    )
     suspected = first_suspicion_seconds()
     failed = suspected + shortest_ns / SECOND
     converged = conv_seconds(agents, 1)

@@ -36,7 +36,7 @@ from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
 from splitbrain.harness.store import TestRecord, write_results, write_test
 from splitbrain.harness.worlds.sim import Sim
-from splitbrain.impl.simulation.watch import Watch
+from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
 PHASES = ("simulation", "checks", "report")
 
@@ -86,7 +86,9 @@ def measure(record: TestRecord) -> Run:
         "callbacks": loop.callbacks,
         "datagrams": datagrams,
         "segments": segments,
-        "log entries": sum(w.entries for w in cluster.watches.values() if isinstance(w, Watch)),
+        "log entries": sum(
+            w.entries for w in cluster.watches.values() if isinstance(w, ClusterInvariantChecker)
+        ),
     }
     return measured
 

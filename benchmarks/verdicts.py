@@ -35,7 +35,7 @@ def draw_run(seed: int) -> TestRecord:
     """Return a run of a workload that proconsul promises in the drawn cluster."""
     random = Random(f"{seed}/verdicts")
     while True:
-        workload = random.choice(sorted(workloads.registry()))
+        workload = random.choice(sorted(workloads.get_workload_class_paths()))
         datacenters = 2 if random.random() < 0.25 else 1
         servers = random.randint(1, 7 if datacenters == 1 else 3)
         plan = SweepPlan(

@@ -127,7 +127,7 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
 
     judging = record.judging
     assert judging is not None
-    if untrusted or record.workload in workloads.registry():
+    if untrusted or record.workload in workloads.get_workload_class_paths():
         system, chosen, _ = _build_stub_adapter_and_workload(record)
     else:
         chosen = find_workload(record.workload)
@@ -204,7 +204,7 @@ def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Worklo
             f"this run's record is too old to list the promises of {record.system}: judging it needs the "
             "adapter"
         )
-    if record.workload not in workloads.registry():
+    if record.workload not in workloads.get_workload_class_paths():
         raise registry.UnknownName(
             f"the workload {record.workload} is not built in, and a report's code is not imported: judge the "
             "history with --model, or if you trust this file, add --trust"
@@ -296,7 +296,7 @@ def find_workload(name: str) -> Workload:
     from splitbrain.harness import registry
     from splitbrain.harness.test import Workload
 
-    made: Workload = registry.create_by_name("workload", name, workloads.registry(), Workload)
+    made: Workload = registry.create_by_name("workload", name, workloads.get_workload_class_paths(), Workload)
     return made
 
 

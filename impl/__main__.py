@@ -19,9 +19,9 @@ def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -
     """
     arguments = list(sys.argv[1:] if argv is None else argv)
     if agent is not None and arguments[:1] == ["agent"]:
-        from splitbrain.impl.commands.agent import run
+        from splitbrain.impl.commands.agent import run_agent_command
 
-        return run(arguments[1:], agent)
+        return run_agent_command(arguments[1:], agent)
     return commands.main(arguments)
 
 

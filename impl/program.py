@@ -26,20 +26,20 @@ from typing import TYPE_CHECKING
 
 from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.dns import server as dns
-from splitbrain.impl.http.server import HttpServer, serve
+from splitbrain.impl.http.server import HttpServer, start_http_server
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.data_directory import refuse_files_from_newer_release
 from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.settings.flags import UsageError
-from splitbrain.impl.settings.load import assign_node_id, load
+from splitbrain.impl.settings.load import assign_node_id, load_agent_config
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import CorruptData, DiskFailed, UnknownVersion
 from splitbrain.impl.tls.settings import InvalidTlsConfig, TlsContexts
 
 if TYPE_CHECKING:
-    from splitbrain.impl.simulation.watch import Watch
+    from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
 OK, USAGE_ERROR, BROKEN_INPUT, BUG, MACHINE_ERROR = 0, 64, 65, 70, 71
 
@@ -76,11 +76,11 @@ class AgentRunner:
     _watches: WatchRunner = field(init=False, repr=False)
 
     @staticmethod
-    def watch() -> Watch:
+    def watch() -> ClusterInvariantChecker:
         """Return the invariant checker that a simulator uses for all agents of a cluster."""
-        from splitbrain.impl.simulation.watch import Watch
+        from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
-        return Watch()
+        return ClusterInvariantChecker()
 
     async def __call__(self, ports: Ports) -> int:
         """Run the agent, and return 0 after it has stopped on request. Raises FatalError."""
@@ -123,9 +123,9 @@ class AgentRunner:
         try:
             # Start the API first, so that polling clients see the agent and a port conflict is reported at
             # once.
-            api = await serve(agent, ports)
+            api = await start_http_server(agent, ports)
             try:
-                names = await dns.serve(agent, ports)
+                names = await dns.start_dns_server(agent, ports)
                 try:
                     await agent.start()
                     self._watches.set_watches(agent.config.watches, agent.tokens.default)
@@ -147,7 +147,7 @@ class AgentRunner:
         agent = self.agent
         assert agent is not None
         try:
-            written, warnings = load(self.arguments)
+            written, warnings = load_agent_config(self.arguments)
         except (UsageError, BrokenConfig) as error:
             raise RequestFailed(f"the configuration was not reloaded: {error}") from error
         written = replace(written, node_id=written.node_id.lower() or agent.config.node_id)
@@ -181,7 +181,7 @@ def program(arguments: Sequence[str], make: AgentFactory = Agent) -> AgentRunner
     if arguments[:1] != ["agent"]:
         raise FatalError(USAGE_ERROR, "expected: agent ...")
     try:
-        config, warnings = load(arguments[1:])
+        config, warnings = load_agent_config(arguments[1:])
     except UsageError as error:
         raise FatalError(USAGE_ERROR, str(error)) from error
     except BrokenConfig as error:
@@ -223,14 +223,14 @@ def _install_signal_handlers(agent: Agent, api: HttpServer) -> None:
         log.info("caught %s: %s", number.name, "leaving" if leave else "stopping")
         ending.append(loop.create_task(shut_down(leave)))
 
-    async def reload() -> None:
+    async def reload_and_log_errors() -> None:
         try:
             await agent.reload()
         except RequestFailed as error:
             log.error("%s", error)
 
     def on_sighup() -> None:
-        task = loop.create_task(reload())
+        task = loop.create_task(reload_and_log_errors())
         reading.add(task)
         task.add_done_callback(reading.discard)
 

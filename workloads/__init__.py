@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 
-def registry() -> Mapping[str, str]:
+def get_workload_class_paths() -> Mapping[str, str]:
     """Return the "module:Class" of each workload, by name."""
     return {
         "register": "splitbrain.workloads.register:Register",
@@ -51,7 +51,7 @@ DEFAULT = ("register", "set", "gossip")
 def parse_workload_names(names: str) -> list[str]:
     """Return the names in a comma-separated `--workload` value, in order. `all` stands for the whole
     registry."""
-    return list(registry()) if names == "all" else [name.strip() for name in names.split(",")]
+    return list(get_workload_class_paths()) if names == "all" else [name.strip() for name in names.split(",")]
 
 
 # The name in earlier releases.

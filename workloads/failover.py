@@ -48,7 +48,7 @@ class FailoverWorkload(Workload):
                 partial(eq, owner),
                 _schedule_service_outage(datacenter, back_ns)
                 if datacenter == lost
-                else _build_generator_that_registers_service(datacenter),
+                else _build_service_registration_generator(datacenter),
             )
             for datacenter, owner in owners.items()
         ]
@@ -106,7 +106,7 @@ def _choose_registration_thread_per_datacenter(test: Test) -> Iterator[tuple[str
         yield test.options.datacenter(one.nodes[-1]), threads[0]
 
 
-def _build_generator_that_registers_service(datacenter: str, at_ns: int = 0) -> Generator:
+def _build_service_registration_generator(datacenter: str, at_ns: int = 0) -> Generator:
     """Return a generator that retries the registration of a service instance until it succeeds.
 
     Each attempt uses a new instance name, because an earlier attempt with an unknown outcome may have taken
@@ -125,5 +125,5 @@ def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:
     return (
         Operation("register", first, SERVICE),
         gen.until_ok(gen.repeat(Operation("deregister", first, SERVICE, time=LOST_NS))),
-        _build_generator_that_registers_service(datacenter, back_ns),
+        _build_service_registration_generator(datacenter, back_ns),
     )

@@ -154,13 +154,15 @@ class _ActiveKey(msgspec.Struct, frozen=True):
         return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
 
 
-def create_initial_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
-    """Return the keys that a run starts with, one for each key prefix in `homes`.
+def create_initial_keys(prefixes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
+    """Return the keys that a run starts with, one for each key prefix in `prefixes`.
 
     Clients may delete only the last of these keys. A key that later takes its place may be deleted too.
     """
-    last = len(homes) - 1
-    return tuple(_ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(homes))
+    last = len(prefixes) - 1
+    return tuple(
+        _ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(prefixes)
+    )
 
 
 class RegisterGenerator(msgspec.Struct, frozen=True):

@@ -57,7 +57,7 @@ _SCENARIO = {
     "departures": [["n1>n2 datagram", 1, "late", 1.5]],
 }
 
-_NAMES = [*registry.SYSTEMS, *registry.WORLDS, *workloads.registry(), *KINDS]
+_NAMES = [*registry.SYSTEMS, *registry.WORLDS, *workloads.get_workload_class_paths(), *KINDS]
 _VALUES = [*NUMBERS, *b'true false [] {} "" "1" [1] [1,2] [[1]] ["n1"] "\\u001b" "a:b" ","'.split(), b"\n"]
 _PLAN_WORDS = [
     *map(str.encode, [*list_option_names("plan"), *_NAMES]),

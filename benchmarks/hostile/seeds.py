@@ -90,7 +90,7 @@ def packets() -> Iterator[bytes]:
         messages: list[wire.PacketMessage] = [
             wire.Ping(1, name, ADDRESS, 8301, name),
             wire.IndirectPing(1, ADDRESS, 8301, name, True),
-            wire.Ack(1, b"\1" + wire.pack({"Vec": [0.1] * 8, "Error": 1.0, "Height": 0.1})),
+            wire.Ack(1, b"\1" + wire.encode_msgpack({"Vec": [0.1] * 8, "Error": 1.0, "Height": 0.1})),
             wire.Nack(1),
             wire.Alive(1, name, ADDRESS, 8301, tags, VERSIONS),
             wire.Suspect(1, name, "n3"),
@@ -104,7 +104,9 @@ def packets() -> Iterator[bytes]:
         )
         for kind in range(10):
             yield _serf(kind, LTime=2, Node=name, From=name, ID=1, Prune=False)
-    event = wire.pack({"ID": IDS[0], "n": "a", "p": b"x", "nf": "n.", "sf": "web", "tf": "a", "v": 1})
+    event = wire.encode_msgpack(
+        {"ID": IDS[0], "n": "a", "p": b"x", "nf": "n.", "sf": "web", "tf": "a", "v": 1}
+    )
     yield _serf(3, LTime=1, Name="consul:event:a", Payload=event, CC=False)
     query = {
         "LTime": 1,
@@ -115,15 +117,20 @@ def packets() -> Iterator[bytes]:
         "RelayFactor": 1,
         "Timeout": 10**9,
     }
-    filters = [b"\0" + wire.pack(["n1"]), b"\1" + wire.pack({"Tag": "role", "Expr": "con.*"})]
+    filters = [
+        b"\0" + wire.encode_msgpack(["n1"]),
+        b"\1" + wire.encode_msgpack({"Tag": "role", "Expr": "con.*"}),
+    ]
     for name in keys.LIST, *keys.CHANGES:
-        yield _serf(4, **query, Name=name, Filters=filters, Payload=b"\7" + wire.pack({"Key": bytes(16)}))
-    yield _serf(9, DestAddr={"IP": ADDRESS, "Port": 8301}, DestName="n2") + b"\5" + wire.pack(query)
-    yield b"\x09" + wire.pack({"Algo": 0, "Buf": b"\x00\x01\x04\x04"})
+        yield _serf(
+            4, **query, Name=name, Filters=filters, Payload=b"\7" + wire.encode_msgpack({"Key": bytes(16)})
+        )
+    yield _serf(9, DestAddr={"IP": ADDRESS, "Port": 8301}, DestName="n2") + b"\5" + wire.encode_msgpack(query)
+    yield b"\x09" + wire.encode_msgpack({"Algo": 0, "Buf": b"\x00\x01\x04\x04"})
 
 
 def _serf(kind: int, **fields: object) -> bytes:
-    return wire.encode(wire.User(bytes((kind,)) + wire.pack(fields)))
+    return wire.encode(wire.UserMessage(bytes((kind,)) + wire.encode_msgpack(fields)))
 
 
 def streams() -> Iterator[bytes]:

@@ -114,7 +114,7 @@ def request(sandbox: Sandbox, data: bytes) -> bytes:
 
 def rules(sandbox: Sandbox, data: bytes) -> None:
     with suppress(policy.PolicyError):
-        policy.parse(data.decode(errors="replace"))
+        policy.parse_policy(data.decode(errors="replace"))
 
 
 def restore(sandbox: Sandbox, data: bytes) -> None:

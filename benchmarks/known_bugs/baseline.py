@@ -21,7 +21,7 @@ _JOBS = 2
 def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> None:
     """Run each workload in turn on the rows' common release, and print the outcomes and the symptoms."""
     release = rows[0].affected
-    names, started = deque(workloads.registry()), time.monotonic()
+    names, started = deque(workloads.get_workload_class_paths()), time.monotonic()
     outcomes: Counter[str] = Counter()
     found: dict[int, float] = {}
 

@@ -76,7 +76,7 @@ class PolicyError(ValueError):
 
 
 @lru_cache(PARSED_MAX)
-def parse(text: str) -> tuple[Rule, ...]:
+def parse_policy(text: str) -> tuple[Rule, ...]:
     """Parse a policy into its rules. Raises PolicyError with Consul's message."""
     try:
         attributes = {key.lower(): value for key, value in hcl.parse(text).items()}

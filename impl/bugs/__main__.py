@@ -20,7 +20,7 @@ def program(arguments: Sequence[str]) -> AgentRunner:
     return agent_program(list(arguments[1:]), bugs.make_agent_factory(arguments[0]))
 
 
-def run(arguments: Sequence[str]) -> int:
+def list_bugs_or_run_agent(arguments: Sequence[str]) -> int:
     """List the bugs or run an agent with one, and return the exit code."""
     if not arguments:
         for name, part in bugs.list_bugs().items():
@@ -33,4 +33,4 @@ def run(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[1:]))
+    sys.exit(list_bugs_or_run_agent(sys.argv[1:]))

@@ -134,7 +134,7 @@ class ChecksTransactionsWhenProposed(Driver):
         if isinstance(decoded, txn.Transaction):
             store = self.machine.store
             store.begin_transaction()
-            outcome = txn.run(store, self.machine.last_applied + 1, decoded.operations)
+            outcome = txn.run_operations(store, self.machine.last_applied + 1, decoded.operations)
             store.end_transaction(keep=False)
             if outcome.failures:
                 return outcome

@@ -30,21 +30,24 @@ from splitbrain.impl.settings.flags import format_usage
 from splitbrain.impl.telemetry import logs
 
 
-def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
+def run_agent_command(arguments: Sequence[str], make_agent: AgentFactory = Agent) -> int:
     """Run an agent until it stops, and return the exit code.
 
-    `make` creates the agent. Tests pass a factory of agents with a known bug.
+    `make_agent` creates the agent. Tests pass a factory of agents with a known bug.
     """
     if HELP & set(arguments):
         print_line(format_usage())
         return OK
     try:
-        made = program(["agent", *arguments], make)
-        logs.install_log_handlers(made.config.log)
-        made.set_log_level = logs.set_level
-        made.set_log_level(made.config.log_level)
-        with _maintain_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:
-            return _run_agent_with_real_io(made, directory)
+        agent_runner = program(["agent", *arguments], make_agent)
+        logs.install_log_handlers(agent_runner.config.log)
+        agent_runner.set_log_level = logs.set_level
+        agent_runner.set_log_level(agent_runner.config.log_level)
+        with (
+            _maintain_pid_file(agent_runner.config.pid_file),
+            _open_data_directory(agent_runner.config) as directory,
+        ):
+            return _run_agent_with_real_io(agent_runner, directory)
     except FatalError as failure:
         return _report_failure(failure.code, str(failure))
     except OSError as error:
@@ -53,7 +56,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         return OK
 
 
-def _run_agent_with_real_io(made: AgentRunner, directory: Path) -> int:
+def _run_agent_with_real_io(agent_runner: AgentRunner, directory: Path) -> int:
     # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 
@@ -65,7 +68,7 @@ def _run_agent_with_real_io(made: AgentRunner, directory: Path) -> int:
             # Objects that exist after the imports live as long as the agent, so the garbage collector can
             # skip them.
             gc.freeze()
-            return runner.run(made(make_system_ports(disk)))
+            return runner.run(agent_runner(make_system_ports(disk)))
     finally:
         disk.close()
 
@@ -101,4 +104,4 @@ def _maintain_pid_file(path: str) -> Iterator[None]:
                 Path(path).unlink()
 
 
-COMMANDS = (Command("agent", "Run an agent", lambda given: run(given.words), typed=True),)
+COMMANDS = (Command("agent", "Run an agent", lambda given: run_agent_command(given.words), typed=True),)

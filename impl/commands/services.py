@@ -25,12 +25,12 @@ def _read_service_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
     """Return the service definitions in these configuration files. Raises CommandFailed if a file is
     invalid."""
     from splitbrain.impl.config import BrokenConfig
-    from splitbrain.impl.settings.files import read
+    from splitbrain.impl.settings.files import read_settings_files
 
     services: list[Mapping[str, Any]] = []
     for file in files:
         try:
-            for settings in read(Path(file), "", []):
+            for settings in read_settings_files(Path(file), "", []):
                 services += settings.get("services", [])
         except BrokenConfig as error:
             raise CommandFailed(f"Error: {error}") from error

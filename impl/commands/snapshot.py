@@ -24,7 +24,7 @@ from splitbrain.impl.commands._base import (
     print_line,
 )
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
-from splitbrain.impl.formats.snapshot_archive import BrokenArchive, unpack
+from splitbrain.impl.formats.snapshot_archive import BrokenArchive, unpack_archive
 
 RESTORE_SECONDS = 3600.0
 """The timeout for saving or restoring, which can take long for a large state."""
@@ -46,7 +46,7 @@ def _save_snapshot(given: Arguments) -> None:
             out.write(answer.body)
             out.flush()
             os.fsync(out.fileno())
-        asyncio.run(unpack(unverified.read_bytes()))
+        asyncio.run(unpack_archive(unverified.read_bytes()))
         unverified.replace(file)
     except BrokenArchive as error:
         raise CommandFailed(f"Error verifying snapshot file: {error}") from error
@@ -90,7 +90,7 @@ class _SnapshotSummary:
 def _inspect_snapshot(given: Arguments) -> None:
     as_json = given.is_json_format()
     try:
-        meta, state = asyncio.run(unpack(_parse_file_argument(given).read_bytes()))
+        meta, state = asyncio.run(unpack_archive(_parse_file_argument(given).read_bytes()))
     except OSError as error:
         raise CommandFailed(f"Error opening snapshot file: {error}") from error
     except BrokenArchive as error:

@@ -19,13 +19,13 @@ from splitbrain.impl.commands._base import (
 def _validate_config_files(given: Arguments) -> None:
     from splitbrain.impl.config import BrokenConfig
     from splitbrain.impl.settings.flags import UsageError
-    from splitbrain.impl.settings.load import load
+    from splitbrain.impl.settings.load import load_agent_config
 
     if not given.words:
         raise InvalidUsage("Must specify at least one config file or directory")
     form = [f"-config-format={given['config-format']}"] if given["config-format"] else []
     try:
-        warnings = load([*form, *(f"-config-file={path}" for path in given.words)])[1]
+        warnings = load_agent_config([*form, *(f"-config-file={path}" for path in given.words)])[1]
     except (BrokenConfig, UsageError) as error:
         raise CommandFailed(f"Config validation failed: {error}") from error
     if not given["quiet"]:

@@ -23,7 +23,7 @@ from splitbrain.impl.commands._base import (
     print_line,
 )
 from splitbrain.impl.commands._client import HTTP_FLAGS, TRUE, Client, ErrorResponse, NoResponse
-from splitbrain.impl.watches.plan import WAIT_SECONDS, WatchCursor, WatchPlan
+from splitbrain.impl.watches.plan import WAIT_SECONDS, RunningWatchState, WatchPlan
 
 
 def _run_watch_command(given: Arguments) -> int:
@@ -32,7 +32,7 @@ def _run_watch_command(given: Arguments) -> int:
         plan = WatchPlan(**named, tag=tuple(given["tag"]), passingonly=given["passingonly"].lower() in TRUE)
     except ValueError as error:
         raise InvalidUsage(str(error)) from None
-    client, cursor = Client(given), WatchCursor(plan)
+    client, cursor = Client(given), RunningWatchState(plan)
     client.request_json("GET", "/v1/status/leader")  # fail at once if no agent is running
     try:
         while True:

@@ -116,12 +116,12 @@ class NoSuchName(Exception):
     """The queried name does not exist (NXDOMAIN)."""
 
 
-async def respond(
-    agent: Agent, source: random.Random, wire: bytes, *, client: str, stream: bool
+async def answer_dns_query(
+    agent: Agent, randomness: random.Random, wire: bytes, *, client: str, is_tcp: bool
 ) -> bytes | None:
     """Return the encoded response to the DNS message `wire`, or None if the message should be ignored.
 
-    `client` is the sender's address, `stream` is true for TCP, and `source` supplies randomness.
+    `client` is the sender's address.
     """
     try:
         query = dns.message.from_wire(wire, ignore_trailing=True)
@@ -137,7 +137,7 @@ async def respond(
         response.set_rcode(dns.rcode.NOTIMP)
     else:
         question = query.question[0]
-        lookup = _DnsLookup(agent, source, client, question.name, question.rdtype)
+        lookup = _DnsLookup(agent, randomness, client, question.name, question.rdtype)
         response.set_rcode(dns.rcode.NOERROR)
         try:
             found = await lookup.find_answers()
@@ -152,7 +152,7 @@ async def respond(
                 response.authority = _group_rrsets([lookup.make_soa_record()])
         else:
             response.set_rcode(dns.rcode.REFUSED)
-    if stream:
+    if is_tcp:
         room, count_max = STREAM_BYTES_MAX, len(found)
     elif query.edns >= 0:
         room, count_max = min(max(query.payload, PLAIN_DATAGRAM_BYTES), DATAGRAM_BYTES_MAX), len(found)
@@ -408,7 +408,7 @@ class _DnsLookup:
     # --- Nodes and addresses
 
     async def _look_up_node(self, name: str) -> Sequence[AnswerRecords]:
-        on_node = await self._run_stale_query(catalog.GetNodeContents(name))
+        on_node = await self._run_stale_query(catalog.GetNodeWithServicesAndChecks(name))
         if on_node is None:
             raise NoSuchName
         found: list[AnswerRecords] = []

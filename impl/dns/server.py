@@ -74,10 +74,10 @@ class DnsServer:
             transport.sendto(answer, client)
 
     async def _build_response(self, message: bytes, client: str, *, stream: bool) -> bytes | None:
-        from splitbrain.impl.dns.answers import respond
+        from splitbrain.impl.dns.answers import answer_dns_query
 
         try:
-            return await respond(self._agent, self._random, message, client=client, stream=stream)
+            return await answer_dns_query(self._agent, self._random, message, client=client, stream=stream)
         except Exception:
             log.exception("internal error while answering %s", message.hex())
             return None
@@ -124,7 +124,7 @@ class _DatagramProtocol(asyncio.DatagramProtocol):
         self._server.on_datagram(data, cast(Address, addr), self._transport)
 
 
-async def serve(agent: Agent, ports: Ports) -> DnsServer:
+async def start_dns_server(agent: Agent, ports: Ports) -> DnsServer:
     """Start the DNS server on the configured addresses. Raises OSError if a configured port is taken.
 
     If the default port is taken, the agent logs a warning and runs without DNS. A second agent on a machine

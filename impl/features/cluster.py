@@ -129,7 +129,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
             )
         )
     try:
-        given = body.decode(await exchange.read_body(65536), _AutopilotJson)
+        given = body.decode_json(await exchange.read_body(65536), _AutopilotJson)
         if given.redundancy_zone_tag or given.upgrade_version_tag:
             raise ValueError("RedundancyZoneTag and UpgradeVersionTag are not supported")
         autopilot = AutopilotConfig(

@@ -193,7 +193,7 @@ def _is_request_for_default_segment(exchange: Exchange) -> bool:
 
 
 async def _update_coordinate(exchange: Exchange) -> Response:
-    given = await body.read(exchange, CoordinateBody)
+    given = await body.read_json_body(exchange, CoordinateBody)
     if given.segment:
         raise HttpError(400, f"Segment {given.segment!r}: there are no network segments")
     await exchange.request(UpdateCoordinate(NodeCoordinate(given.node, given.coord)), at_once=True)

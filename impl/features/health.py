@@ -31,7 +31,9 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
 
 
 async def _list_node_checks(exchange: Exchange) -> Response:
-    reply = await exchange.request(catalog.GetNodeContents(catalog.parse_name_from_path(exchange, "node")))
+    reply = await exchange.request(
+        catalog.GetNodeWithServicesAndChecks(catalog.parse_name_from_path(exchange, "node"))
+    )
     checks = () if reply.result is None else reply.result.checks
     return await exchange.respond_with_filtered_list(
         checks, catalog.check_to_json, *make_query_headers(reply)

@@ -91,7 +91,7 @@ TOMBSTONES = Schema("tombstones", Tombstone, attrgetter("key"), watched=False)
 # --- Reading
 
 
-def get(store: Store, key: str) -> tuple[int, Pair | None]:
+def get_index_and_pair(store: Store, key: str) -> tuple[int, Pair | None]:
     """Look up `key`, and return (index, pair). The pair is None if the key does not exist.
 
     The index is for blocking queries. It is the log index of the key's last change. For a missing key, it is
@@ -102,7 +102,7 @@ def get(store: Store, key: str) -> tuple[int, Pair | None]:
     return (pairs.index, None) if pair is None else (pair.modify_index, pair)
 
 
-def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
+def get_index_and_pairs_with_prefix(store: Store, prefix: str) -> tuple[int, list[Pair]]:
     """Return (index, pairs): the index for blocking queries, and the sorted pairs whose keys start with
     `prefix`."""
     pairs = store[PAIRS].list_rows_with_prefix(prefix)
@@ -121,7 +121,7 @@ def list_keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list
     """
     if not prefix:
         return store[PAIRS].index, truncate_keys_at_separator(store[PAIRS].keys(), prefix, separator)
-    index, pairs = get_tree(store, prefix)
+    index, pairs = get_index_and_pairs_with_prefix(store, prefix)
     return index, truncate_keys_at_separator([pair.key for pair in pairs], prefix, separator)
 
 
@@ -142,7 +142,7 @@ class Get(Query[Pair | None], frozen=True, tag="KVS.Get"):
     key: str
 
     def execute(self, store: Store) -> tuple[int, Pair | None]:
-        return get(store, self.key)
+        return get_index_and_pair(store, self.key)
 
 
 class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
@@ -151,7 +151,7 @@ class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
     prefix: str
 
     def execute(self, store: Store) -> tuple[int, list[Pair]]:
-        return get_tree(store, self.prefix)
+        return get_index_and_pairs_with_prefix(store, self.prefix)
 
 
 class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
@@ -167,7 +167,7 @@ class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
 # --- Changing
 
 
-def put(store: Store, index: int, key: str, value: bytes, flags: int) -> Pair:
+def put_pair(store: Store, index: int, key: str, value: bytes, flags: int) -> Pair:
     """Create or overwrite a key, and return the stored pair. A locked key stays locked."""
     pairs = store[PAIRS]
     pair = pairs.get(key)
@@ -189,7 +189,7 @@ class Set(Command[bool], frozen=True, tag="set"):
     flags: Unsigned = 0
 
     def apply(self, store: Store, index: int) -> bool:
-        put(store, index, self.key, self.value, self.flags)
+        put_pair(store, index, self.key, self.value, self.flags)
         return True
 
 

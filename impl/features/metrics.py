@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.telemetry.monitor import subscribe
+from splitbrain.impl.telemetry.monitor import subscribe_to_logs
 from splitbrain.impl.telemetry.samples import MetricAggregate
 
 LABELS = {"api.http": ("method", "path")}
@@ -128,7 +128,7 @@ async def _handle_monitor_request(exchange: Exchange) -> Response:
 
 async def _stream_log_lines(exchange: Exchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
     """Yield the agent's log lines at `level` and above, until the client disconnects."""
-    with subscribe(level, as_json) as follower:
+    with subscribe_to_logs(level, as_json) as follower:
         while True:
             yield (await exchange.await_while_connected(follower.wait_for_lines())).encode(
                 errors="backslashreplace"

@@ -259,7 +259,7 @@ def add_service_and_check_definitions(
     tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
         with _add_definition_name_to_errors("services", number, given):
-            one = body.convert(given, ServiceDefinition)
+            one = body.convert_to_struct(given, ServiceDefinition)
             service = one.to_service(config.node_name)
             made[service.id] = service
             own = one.to_check_specs(scripts=scripts)
@@ -269,7 +269,7 @@ def add_service_and_check_definitions(
             )
     for number, given in enumerate(checks, 1):
         with _add_definition_name_to_errors("checks", number, given):
-            check = body.convert(given, CheckDefinition)
+            check = body.convert_to_struct(given, CheckDefinition)
             if not check.name:
                 raise ValueError("Missing check name")
             if check.service_id and check.service_id not in made:
@@ -299,7 +299,7 @@ def _add_definition_name_to_errors(key: str, number: int, given: Any) -> Iterato
 
 
 async def _register_service(exchange: Exchange) -> Response:
-    given = await body.read(exchange, ServiceDefinition)
+    given = await body.read_json_body(exchange, ServiceDefinition)
     config = exchange.agent.config
     probes = given.to_check_specs(scripts=config.enable_script_checks)
     alone = exchange.parameters.get("replace-existing-checks", "false") in ("", "true")
@@ -446,7 +446,7 @@ def _parse_enable_parameter(exchange: Exchange) -> bool:
 
 
 async def _register_check(exchange: Exchange) -> Response:
-    given = await body.read(exchange, CheckDefinition)
+    given = await body.read_json_body(exchange, CheckDefinition)
     if not given.name:
         raise HttpError(400, "Missing check name")
     known = exchange.agent.local
@@ -499,7 +499,7 @@ async def _mark_check_critical(exchange: Exchange) -> Response:
 
 
 async def _update_check(exchange: Exchange) -> Response:
-    given = await body.read(exchange, CheckUpdateBody)
+    given = await body.read_json_body(exchange, CheckUpdateBody)
     if given.status not in (PASSING, WARNING, CRITICAL):
         raise HttpError(400, f"Invalid check status: '{given.status}'")
     return await _set_ttl_check_status(exchange, given.status, given.output)

@@ -318,7 +318,7 @@ def session_to_json(one: Session) -> dict[str, Any]:
 
 async def _create_session(exchange: Exchange) -> Response:
     config = exchange.agent.config
-    given = await body.read(exchange, SessionBody, optional=True)
+    given = await body.read_json_body(exchange, SessionBody, optional=True)
     session = given.to_session(exchange.agent.generate_uuid(), config.node_name, config.session_ttl_ns_min)
     failure = await exchange.apply(Create(session))
     if failure:

@@ -36,7 +36,12 @@ from splitbrain.impl.features import catalog, cluster, kv, sessions
 from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, LastChangeIndex
 from splitbrain.impl.features.feature import Feature, LeaderContext
 from splitbrain.impl.features.integrity import find_inconsistency
-from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, BrokenArchive, pack, unpack
+from splitbrain.impl.formats.snapshot_archive import (
+    ArchiveMetadata,
+    BrokenArchive,
+    pack_archive,
+    unpack_archive,
+)
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import LeaderRequest, Reply, RequestFailed, ServerContext, ServerRequest
@@ -64,7 +69,7 @@ STAMPS = frozenset(("create_index", "modify_index", "index"))
 
 
 class RestorePart(msgspec.Struct, frozen=True, array_like=True):
-    """One piece of an uploaded snapshot. The pieces are stored until `Restore` joins them."""
+    """One piece of an uploaded snapshot. The pieces are stored until `RestoreSnapshot` joins them."""
 
     restore: str
     """The id of the restore operation."""
@@ -91,7 +96,7 @@ async def _take_snapshot(server: ServerContext) -> SavedSnapshot:
     servers = tuple((one.id, one.address) for one in core.configuration.servers)
     meta = ArchiveMetadata(index, core.term_at(index), server.wall_ns(), servers)
     contact_ms = (driver.leader_contact_age_ns() or 0) // 1_000_000
-    return SavedSnapshot(await pack(meta, view.encode_chunks()), index, contact_ms)
+    return SavedSnapshot(await pack_archive(meta, view.encode_chunks()), index, contact_ms)
 
 
 class TakeSnapshot(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save"):
@@ -155,7 +160,7 @@ class _DecodedSnapshotState:
     failure: str = ""
 
 
-class Restore(IncrementalCommand[str], frozen=True, tag="restore-snapshot"):
+class RestoreSnapshot(IncrementalCommand[str], frozen=True, tag="restore-snapshot"):
     """A command that replaces the replicated state with an uploaded snapshot. Returns an error message, or
     "".
 
@@ -297,13 +302,13 @@ async def _handle_restore_request(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
     await exchange.request(CheckRestoreIsAllowed(), at_once=True)
     agent = exchange.agent
-    await restore(
+    await restore_from_archive(
         await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.generate_uuid(), exchange.apply
     )
     return Response(200)
 
 
-async def restore(
+async def restore_from_archive(
     archive: bytes, tables: Sequence[Schema[Any]], id_: str, apply: Callable[[Command[Any]], Awaitable[Any]]
 ) -> None:
     """Verify a snapshot archive, replicate it in parts, and replace the cluster's state with it.
@@ -312,7 +317,7 @@ async def restore(
     unchanged, unless the error's code is `FailureCode.UNKNOWN`.
     """
     try:
-        _, state = await unpack(archive)
+        _, state = await unpack_archive(archive)
         for chunk in read_snapshot([schema for schema in tables if schema is not PARTS], state)[1]:
             _check_nesting_depth(chunk.table, chunk.rows)
             await asyncio.sleep(0)  # yield to the event loop
@@ -325,7 +330,7 @@ async def restore(
             await asyncio.gather(*(apply(StageRestorePart(RestorePart(id_, *one))) for one in some))
     except RequestFailed as error:
         raise RequestFailed(f"nothing is restored: {error}") from error
-    failure = await apply(Restore(id_, len(parts)))
+    failure = await apply(RestoreSnapshot(id_, len(parts)))
     if failure:
         raise RequestFailed(f"nothing is restored: {failure}")
 
@@ -337,7 +342,7 @@ async def _handle_snapshot_request(exchange: Exchange) -> Response:
 FEATURE = Feature(
     tables=(PARTS,),
     queries=(TakeSnapshot, TakeStaleSnapshot, CheckRestoreIsAllowed),
-    commands=(StageRestorePart, DiscardRestoreParts, Restore),
+    commands=(StageRestorePart, DiscardRestoreParts, RestoreSnapshot),
     routes={"/v1/snapshot": Route(("GET", "PUT"), _handle_snapshot_request)},
     duties=(discard_abandoned_restores,),
 )

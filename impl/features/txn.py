@@ -116,7 +116,7 @@ class Transaction(Command[TransactionResult], frozen=True, tag="txn"):
 
     def apply(self, store: Store, index: int) -> TransactionResult:
         store.begin_transaction()
-        outcome = run(store, index, self.operations)
+        outcome = run_operations(store, index, self.operations)
         store.end_transaction(keep=not outcome.failures)
         return outcome
 
@@ -131,7 +131,7 @@ class ReadOnlyTransaction(Query[TransactionResult], frozen=True, tag="Txn.Read")
             raise ValueError("a read-only transaction cannot contain a write")
 
     def execute(self, store: Store) -> tuple[int, TransactionResult]:
-        return store[kv.PAIRS].index, run(store, 0, self.operations)
+        return store[kv.PAIRS].index, run_operations(store, 0, self.operations)
 
 
 class _OperationFailed(Exception):
@@ -143,7 +143,7 @@ def is_read_only(operations: Sequence[Operation]) -> bool:
     return not any(operation.verb in CHANGES for operation in operations)
 
 
-def run(store: Store, index: int, operations: Sequence[Operation]) -> TransactionResult:
+def run_operations(store: Store, index: int, operations: Sequence[Operation]) -> TransactionResult:
     """Run all operations and collect their results or failures. The caller must roll back after a failure."""
     pairs: list[kv.Pair] = []
     failures: list[OperationError] = []
@@ -166,24 +166,24 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Transactio
 def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
     key, expected = operation.key, operation.index
     if operation.verb == "set":  # fast path: most are sets, and a restart may replay 100,000
-        return _make_kv_result_without_value(kv.put(store, index, key, operation.value, operation.flags))
+        return _make_kv_result_without_value(kv.put_pair(store, index, key, operation.value, operation.flags))
     pair = store[kv.PAIRS].get(key)
     match operation.verb:
         case "cas":
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
                 raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
-            return _make_kv_result_without_value(kv.get(store, key)[1])
+            return _make_kv_result_without_value(kv.get_index_and_pair(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
                 raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
             _acquire_or_release_lock(store, index, operation, kv.Acquire, "lock is already held")
-            return _make_kv_result_without_value(kv.get(store, key)[1])
+            return _make_kv_result_without_value(kv.get_index_and_pair(store, key)[1])
         case "unlock":
             _acquire_or_release_lock(
                 store, index, operation, kv.Release, "lock isn't held, or is held by another session"
             )
-            return _make_kv_result_without_value(kv.get(store, key)[1])
+            return _make_kv_result_without_value(kv.get_index_and_pair(store, key)[1])
         case "get":
             if pair is None:
                 raise _OperationFailed(f"key {_quote(key)} doesn't exist")
@@ -192,7 +192,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
             absent = kv.Pair(key, b"", operation.flags, 0, expected, 0, operation.session or None)
             return (pair or absent,)
         case "get-tree":
-            return kv.get_tree(store, key)[1]
+            return kv.get_index_and_pairs_with_prefix(store, key)[1]
         case "check-index":
             if pair is None:
                 raise _OperationFailed(f"failed to check index, key {_quote(key)} doesn't exist")
@@ -237,7 +237,7 @@ def _acquire_or_release_lock(
         raise _OperationFailed(f"failed to {operation.verb} key {_quote(key)}, {why_not}")
 
 
-class _CatalogRowFunctions(NamedTuple):
+class _CatalogRowAccessors(NamedTuple):
     """The functions with which a transaction gets, puts, removes and describes one kind of catalog row:
     nodes, services or checks."""
 
@@ -256,19 +256,19 @@ def _get_node(store: Store, wanted: Node) -> Node | None:
 
 
 _ROWS = {
-    "node": _CatalogRowFunctions(
+    "node": _CatalogRowAccessors(
         _get_node,
         catalog.put_node,
         lambda store, index, one: catalog.remove_node(store, index, one.name),
         lambda one: f"node {_quote(one.name)}",
     ),
-    "service": _CatalogRowFunctions(
+    "service": _CatalogRowAccessors(
         lambda store, one: catalog.get_service(store, one.node, one.id),
         catalog.put_service,
         lambda store, index, one: catalog.remove_service(store, index, one.node, one.id),
         lambda one: f"service {_quote(one.id)} on node {_quote(one.node)}",
     ),
-    "check": _CatalogRowFunctions(
+    "check": _CatalogRowAccessors(
         lambda store, one: catalog.get_check(store, one.node, one.id),
         catalog.put_check,
         lambda store, index, one: catalog.remove_check(store, index, one.node, one.id),
@@ -462,7 +462,7 @@ def _decode_operation_list(given: bytes) -> Sequence[_OperationJson]:
     except (msgspec.MsgspecError, UnicodeDecodeError):
         pass  # fall back to the case-insensitive decoder
     try:
-        return body.decode(b'{"items":' + given + b"}", _OperationListJson).items
+        return body.decode_json(b'{"items":' + given + b"}", _OperationListJson).items
     except ValueError as error:
         raise _make_parse_error(error) from None
 

@@ -71,7 +71,7 @@ class ArchiveMetadata:
         }
 
 
-async def pack(meta: ArchiveMetadata, state: Iterable[bytes]) -> bytes:
+async def pack_archive(meta: ArchiveMetadata, state: Iterable[bytes]) -> bytes:
     """Build an archive from the chunks of `state`, yielding to the event loop between them."""
     pieces, size, digest = [], 0, hashlib.sha256()
     for piece in state:
@@ -99,7 +99,7 @@ async def pack(meta: ArchiveMetadata, state: Iterable[bytes]) -> bytes:
     return b"".join(archive)
 
 
-async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
+async def unpack_archive(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
     """Return an archive's metadata and state, yielding to the event loop between chunks.
 
     Raises BrokenArchive unless the archive is intact and was written by proconsul.

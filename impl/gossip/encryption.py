@@ -14,7 +14,7 @@ Rules
 As in memberlist, there is no replay protection. Incarnations and Lamport clocks make replayed messages stale.
 
 Source: memberlist security.go, keyring.go, net.go (`encryptLocalState`, `readStream`); serf
-internal_query.go, from which the messages of `KeyRefused` are taken.
+internal_query.go, from which the messages of `KeyringError` are taken.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _PADDED, _UNPADDED = 0, 1
 _HEADER_BYTES = 5
 
 
-class KeyRefused(ValueError):
+class KeyringError(ValueError):
     """An invalid key or keyring change."""
 
 
@@ -44,14 +44,14 @@ class Keyring:
     """The encryption keys of one pool. Nonces come from `random`, which must be cryptographically secure."""
 
     def __init__(self, keys: Sequence[bytes], random: random.Random) -> None:
-        """Create a keyring. Raises KeyRefused if `keys` is empty or a key has an invalid size."""
+        """Create a keyring. Raises KeyringError if `keys` is empty or a key has an invalid size."""
         # Imported lazily: it takes half as long to load as the agent, and most agents use no encryption.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         if not keys:
-            raise KeyRefused("no keys present in keyring")
+            raise KeyringError("no keys present in keyring")
         if not all(len(key) in (16, 24, 32) for key in keys):
-            raise KeyRefused("key size must be 16, 24 or 32 bytes")
+            raise KeyringError("key size must be 16, 24 or 32 bytes")
         self.keys = tuple(dict.fromkeys(keys))
         """The keys, starting with the primary key."""
         self._random = random
@@ -61,19 +61,19 @@ class Keyring:
         return f"Keyring({len(self.keys)} keys)"
 
     def with_key(self, key: bytes) -> Keyring:
-        """Return a keyring with `key` added. Raises KeyRefused if its size is invalid."""
+        """Return a keyring with `key` added. Raises KeyringError if its size is invalid."""
         return Keyring([*self.keys, key], self._random)
 
     def with_primary_key(self, key: bytes) -> Keyring:
-        """Return a keyring with `key` as its primary key. Raises KeyRefused if `key` is not installed."""
+        """Return a keyring with `key` as its primary key. Raises KeyringError if `key` is not installed."""
         if key not in self.keys:
-            raise KeyRefused("Requested key is not in the keyring")
+            raise KeyringError("Requested key is not in the keyring")
         return Keyring([key, *self.keys], self._random)
 
     def without_key(self, key: bytes) -> Keyring:
-        """Return a keyring without `key`. Raises KeyRefused if it is the primary key."""
+        """Return a keyring without `key`. Raises KeyringError if it is the primary key."""
         if key == self.keys[0]:
-            raise KeyRefused("Removing the primary key is not allowed")
+            raise KeyringError("Removing the primary key is not allowed")
         return Keyring([one for one in self.keys if one != key], self._random)
 
     def encrypt(self, text: bytes, header: bytes = b"") -> bytes:

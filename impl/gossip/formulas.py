@@ -19,7 +19,7 @@ PUSH_PULL_SCALE_THRESHOLD = 32
 """The cluster size above which the push/pull interval grows (memberlist util.go)."""
 
 
-def retransmit_limit(multiplier: int, n: int) -> int:
+def compute_retransmit_limit(multiplier: int, n: int) -> int:
     """Return how many times each node sends a broadcast in a pool of `n` members: multiplier × ceil(log10(n +
     1)).
 
@@ -29,7 +29,7 @@ def retransmit_limit(multiplier: int, n: int) -> int:
     return multiplier * len(str(n)) if n > 0 else 0
 
 
-def query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
+def compute_query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
     """Return how long a query accepts responses in a pool of `n` members: gossip interval × 16 × ceil(log10(n
     + 1)).
 
@@ -38,7 +38,7 @@ def query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
     return gossip_interval_ns * 16 * len(str(n))
 
 
-def suspicion_timeout_min_ns(multiplier: int, n: int, probe_interval_ns: int) -> int:
+def compute_suspicion_timeout_min_ns(multiplier: int, n: int, probe_interval_ns: int) -> int:
     """Return the minimum suspicion timeout in a pool of `n` members: multiplier × max(1, log10 n) × probe
     interval.
 
@@ -48,7 +48,7 @@ def suspicion_timeout_min_ns(multiplier: int, n: int, probe_interval_ns: int) ->
     return multiplier * scale_thousandths * probe_interval_ns // 1000
 
 
-def expected_confirmations(multiplier: int, n: int) -> int:
+def compute_expected_confirmations(multiplier: int, n: int) -> int:
     """Return how many other members must confirm a suspicion to reduce its timeout to the minimum.
 
     That is `multiplier` − 2, where `multiplier` is `Config.suspicion_multiplier`. The result is 0 if a pool
@@ -59,7 +59,7 @@ def expected_confirmations(multiplier: int, n: int) -> int:
     return 0 if n - 2 < expected else expected
 
 
-def suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns: int) -> int:
+def compute_suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns: int) -> int:
     """Return the suspicion timeout, which falls from `max_ns` to `min_ns` as `confirmations` rises to
     `expected`.
 
@@ -74,7 +74,7 @@ def suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns:
     return max(min_ns, math.floor(raw_ms) * MILLISECOND)
 
 
-def push_pull_interval_ns(base_ns: int, n: int) -> int:
+def compute_push_pull_interval_ns(base_ns: int, n: int) -> int:
     """Return the time between a node's push/pull exchanges in a pool of `n` members.
 
     It is `base_ns` for up to 32 members, and base × (ceil(log2 n − log2 32) + 1) for more. Source: memberlist
@@ -85,7 +85,7 @@ def push_pull_interval_ns(base_ns: int, n: int) -> int:
     return base_ns * (math.ceil(math.log2(n) - math.log2(PUSH_PULL_SCALE_THRESHOLD)) + 1)
 
 
-def reconnect_probability(failed: int, alive: int) -> float:
+def compute_reconnect_probability(failed: int, alive: int) -> float:
     """Return the probability that a node tries to reconnect to a failed member when its reconnect timer
     fires.
 
@@ -98,15 +98,15 @@ def reconnect_probability(failed: int, alive: int) -> float:
 # --- upper bounds for checkers
 
 
-def suspicion_timeout_max_ns(config: Config, n: int) -> int:
+def compute_suspicion_timeout_max_ns(config: Config, n: int) -> int:
     """Return the maximum suspicion timeout, which applies if no member confirms the suspicion."""
-    min_ns = suspicion_timeout_min_ns(config.suspicion_multiplier, n, config.probe_interval_ns)
-    if expected_confirmations(config.suspicion_multiplier, n) == 0:
+    min_ns = compute_suspicion_timeout_min_ns(config.suspicion_multiplier, n, config.probe_interval_ns)
+    if compute_expected_confirmations(config.suspicion_multiplier, n) == 0:
         return min_ns
     return config.suspicion_max_timeout_multiplier * min_ns
 
 
-def gossip_spread_ns(config: Config, n: int) -> int:
+def compute_broadcast_duration_ns(config: Config, n: int) -> int:
     """Return the time for a broadcast to reach all members and leave all queues, if no packet is lost.
 
     It is the sum of these gossip rounds:
@@ -118,19 +118,22 @@ def gossip_spread_ns(config: Config, n: int) -> int:
     Source: SWIM section 4.1 (infection in O(log n) periods).
     """
     reach = math.ceil(math.log(max(2, n)) / math.log(config.gossip_nodes + 1))
-    drain = math.ceil(retransmit_limit(config.retransmit_multiplier, n) / config.gossip_nodes)
+    drain = math.ceil(compute_retransmit_limit(config.retransmit_multiplier, n) / config.gossip_nodes)
     return (reach + drain + 1) * config.gossip_interval_ns
 
 
-def dissemination_bound_ns(config: Config, n: int) -> int:
+def compute_dissemination_bound_ns(config: Config, n: int) -> int:
     """Return the time for an update to reach all members, even those that missed every broadcast of it.
 
-    It is `gossip_spread_ns` plus one push/pull interval, after which each node has exchanged its full state.
+    It is `compute_broadcast_duration_ns` plus one push/pull interval, after which each node has exchanged its
+    full state.
     """
-    return gossip_spread_ns(config, n) + push_pull_interval_ns(config.push_pull_interval_ns, n)
+    return compute_broadcast_duration_ns(config, n) + compute_push_pull_interval_ns(
+        config.push_pull_interval_ns, n
+    )
 
 
-def detection_bound_ns(config: Config, n: int) -> int:
+def compute_failure_detection_bound_ns(config: Config, n: int) -> int:
     """Return the time from a member's crash until all connected live members see it as failed.
 
     1. A prober reaches every target within 2(n − 1) − 1 probe intervals: the target may be first in one round
@@ -147,12 +150,12 @@ def detection_bound_ns(config: Config, n: int) -> int:
     probe_intervals = 2 * max(1, n - 1) - 1 + config.awareness_max_multiplier
     return (
         probe_intervals * config.probe_interval_ns
-        + 2 * suspicion_timeout_max_ns(config, n)
-        + dissemination_bound_ns(config, n)
+        + 2 * compute_suspicion_timeout_max_ns(config, n)
+        + compute_dissemination_bound_ns(config, n)
     )
 
 
-def convergence_bound_ns(config: Config, n: int, cut_ns: int, dead: int = 0) -> int:
+def compute_convergence_bound_ns(config: Config, n: int, cut_ns: int, dead: int = 0) -> int:
     """Return the time from the healing of a two-way partition until all live members see each other as alive.
 
     If the partition (`cut_ns`) was shorter than a probe interval plus the minimum suspicion timeout, no
@@ -171,8 +174,8 @@ def convergence_bound_ns(config: Config, n: int, cut_ns: int, dead: int = 0) -> 
 
     Source: serf.go `reconnect`, which picks failed members at random rather than in turn.
     """
-    refuted = suspicion_timeout_max_ns(config, n) + dissemination_bound_ns(config, n)
-    shortest_death_ns = config.probe_interval_ns + suspicion_timeout_min_ns(
+    refuted = compute_suspicion_timeout_max_ns(config, n) + compute_dissemination_bound_ns(config, n)
+    shortest_death_ns = config.probe_interval_ns + compute_suspicion_timeout_min_ns(
         config.suspicion_multiplier, n, config.probe_interval_ns
     )
     if cut_ns < shortest_death_ns:

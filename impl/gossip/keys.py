@@ -17,7 +17,7 @@ LIST, INSTALL, USE, REMOVE = ("_serf_list-keys", "_serf_install-key", "_serf_use
 """The names of the queries."""
 
 CHANGES = {INSTALL: Keyring.with_key, USE: Keyring.with_primary_key, REMOVE: Keyring.without_key}
-"""For each query name, the function that returns the changed keyring or raises KeyRefused."""
+"""For each query name, the function that returns the changed keyring or raises KeyringError."""
 
 _REQUEST, _RESPONSE = b"\x07", b"\x08"
 
@@ -38,14 +38,16 @@ class KeyringResponse:
 
 
 def encode_request(key: bytes) -> bytes:
-    return _REQUEST + wire.pack({"Key": key})
+    return _REQUEST + wire.encode_msgpack({"Key": key})
 
 
 def decode_request(payload: bytes) -> bytes:
     """Return the key in a keyring query's payload. Raises MalformedMessage."""
     if payload[:1] != _REQUEST:
         raise MalformedMessage("the payload is not a key request")
-    return FieldReader("key request", wire.unpack(payload[1:])).read_bytes("Key", wire.PACKET_BYTES_MAX)
+    return FieldReader("key request", wire.decode_msgpack(payload[1:])).read_bytes(
+        "Key", wire.PACKET_BYTES_MAX
+    )
 
 
 def encode_keyring_response(report: KeyringResponse) -> bytes:
@@ -55,14 +57,14 @@ def encode_keyring_response(report: KeyringResponse) -> bytes:
         "Keys": list(report.keys) or None,
         "PrimaryKey": report.primary,
     }
-    return _RESPONSE + wire.pack(fields)
+    return _RESPONSE + wire.encode_msgpack(fields)
 
 
 def decode_keyring_response(payload: bytes) -> KeyringResponse:
     """Decode the response to a keyring query. Raises MalformedMessage."""
     if payload[:1] != _RESPONSE:
         raise MalformedMessage("the payload is not a key response")
-    fields = FieldReader("key response", wire.unpack(payload[1:]))
+    fields = FieldReader("key response", wire.decode_msgpack(payload[1:]))
     keys = fields.read_raw("Keys") or []
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):
         raise fields.make_error("Keys", "is not an array of keys")
@@ -72,7 +74,7 @@ def decode_keyring_response(payload: bytes) -> KeyringResponse:
     )
 
 
-def list_keys(keyring: Keyring) -> KeyringResponse:
+def build_key_list_response(keyring: Keyring) -> KeyringResponse:
     """Return this agent's response to a query for its installed keys. It lists at most
     `KEYS_PER_RESPONSE_MAX` of them."""
     keys = [b64encode(key).decode() for key in keyring.keys]

@@ -156,7 +156,7 @@ class Memberlist(Swim):
                     if self._is_ping_for_this_node(message, source)
                     else b""
                 )
-            case wire.User():
+            case wire.UserMessage():
                 self._on_user_message(message.payload)
                 return b""
             case Ack() | wire.ErrorReply():
@@ -187,7 +187,9 @@ class Memberlist(Swim):
         """
         self._table.add_nodes_without_copying(nodes)
         self._push_pull_timer.cancel()
-        interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
+        interval_ns = formulas.compute_push_pull_interval_ns(
+            self.config.push_pull_interval_ns, len(self._table)
+        )
         self._push_pull_timer = self._schedule_staggered_first_tick(interval_ns, self._on_push_pull_timer)
 
     def _advance_clock(self, now_ns: int) -> None:
@@ -354,7 +356,7 @@ class Memberlist(Swim):
                     self._handle_alive_update(message)
             case wire.Dead():
                 self._handle_dead_update(message)
-            case wire.User():
+            case wire.UserMessage():
                 self._on_user_message(message.payload)
             case _:
                 assert_never(message)
@@ -486,7 +488,7 @@ class Memberlist(Swim):
         )
 
     def _compute_retransmit_limit(self) -> int:
-        return formulas.retransmit_limit(self.config.retransmit_multiplier, len(self._table))
+        return formulas.compute_retransmit_limit(self.config.retransmit_multiplier, len(self._table))
 
     # --- gossip
 
@@ -520,7 +522,9 @@ class Memberlist(Swim):
     # --- push/pull
 
     def _on_push_pull_timer(self) -> None:
-        interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
+        interval_ns = formulas.compute_push_pull_interval_ns(
+            self.config.push_pull_interval_ns, len(self._table)
+        )
         self._timers.call_at(self._now + interval_ns, self._on_push_pull_timer)
         for node in self._table.pick_random_nodes(
             1, lambda node: node.state is ALIVE and node is not self._me

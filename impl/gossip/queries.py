@@ -48,16 +48,16 @@ def should_rebroadcast(query: Query) -> bool:
     return not query.flags & _NO_BROADCAST
 
 
-def wants_ack(query: Query) -> bool:
+def is_ack_requested(query: Query) -> bool:
     return bool(query.flags & _ACK)
 
 
-def passes_filters(query: Query, name: str, tags: Mapping[str, str]) -> bool:
+def is_selected_by_filters(query: Query, name: str, tags: Mapping[str, str]) -> bool:
     """Return whether the agent with this name and these tags passes the query's filters.
 
     Raises MalformedMessage.
     """
-    return all(_passes_filter(one, name, tags) for one in query.filters)
+    return all(_is_selected_by_filter(one, name, tags) for one in query.filters)
 
 
 def encode(query: Query, timeout_ns: int) -> bytes:
@@ -75,12 +75,12 @@ def encode(query: Query, timeout_ns: int) -> bytes:
         "Name": query.name,
         "Payload": query.payload,
     }
-    return KIND + wire.pack(fields)
+    return KIND + wire.encode_msgpack(fields)
 
 
 def decode(payload: bytes) -> Query:
     """Decode a query from the payload of a user message. Raises MalformedMessage."""
-    fields = FieldReader("query", wire.unpack(payload[1:]))
+    fields = FieldReader("query", wire.decode_msgpack(payload[1:]))
     filters = fields.read_raw("Filters") or []
     if not isinstance(filters, list) or not all(isinstance(one, bytes) and one for one in filters):
         raise fields.make_error("Filters", "is not an array of filters")
@@ -106,12 +106,12 @@ def encode_response(response: Response) -> bytes:
         "Flags": _ACK if response.is_ack else 0,
         "Payload": response.payload or None,
     }
-    return RESPONSE + wire.pack(fields)
+    return RESPONSE + wire.encode_msgpack(fields)
 
 
 def decode_response(payload: bytes) -> Response:
     """Decode a response from the payload of a user message. Raises MalformedMessage."""
-    fields = FieldReader("answer to a query", wire.unpack(payload[1:]))
+    fields = FieldReader("answer to a query", wire.decode_msgpack(payload[1:]))
     return Response(
         fields.read_integer("LTime", _LAMPORT_MAX),
         fields.read_integer("ID", 0xFFFF_FFFF),
@@ -124,7 +124,7 @@ def decode_response(payload: bytes) -> Response:
 def encode_relayed_response(to: Address, name: str, message: bytes) -> bytes:
     """Encode a request to relay `message` to the member `name` at the address `to`."""
     address = {"IP": wire.pack_ip_address(to[0]), "Port": to[1], "Zone": ""}
-    return RELAY + wire.pack({"DestAddr": address, "DestName": name}) + message
+    return RELAY + wire.encode_msgpack({"DestAddr": address, "DestName": name}) + message
 
 
 def decode_relayed_response(payload: bytes) -> tuple[Address, str, bytes]:
@@ -143,9 +143,9 @@ def decode_relayed_response(payload: bytes) -> tuple[Address, str, bytes]:
     return address, header.read_text("DestName"), payload[1 + unpacker.tell() :]
 
 
-def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
+def _is_selected_by_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
     """Return whether the agent passes one encoded node or tag filter."""
-    body = wire.unpack(encoded[1:])
+    body = wire.decode_msgpack(encoded[1:])
     if encoded[0] == _ONLY_NODES and isinstance(body, list):
         return name.encode() in body
     if encoded[0] == _ONLY_TAG and isinstance(body, dict):

@@ -96,7 +96,7 @@ class Gossip(SerfMembership):
         query = Query(
             self._query_clock.time, id_, name, payload, self._me.address, self.name, relay_factor=relay_factor
         )
-        timeout_ns = formulas.query_timeout_ns(self.config.gossip_interval_ns, self._table.live_count)
+        timeout_ns = formulas.compute_query_timeout_ns(self.config.gossip_interval_ns, self._table.live_count)
         encoded = queries.encode(query, timeout_ns)
         if len(encoded) > queries.BYTES_MAX:
             raise PayloadTooLarge(
@@ -124,9 +124,9 @@ class Gossip(SerfMembership):
         if not self._recent_queries.add_if_new(query, self._query_clock.time):
             return
         if queries.should_rebroadcast(query):
-            self._events_queue.add(wire.encode(wire.User(payload)))
-        if queries.passes_filters(query, self.name, self._records[self.name].tags):
-            if queries.wants_ack(query):
+            self._events_queue.add(wire.encode(wire.UserMessage(payload)))
+        if queries.is_selected_by_filters(query, self.name, self._records[self.name].tags):
+            if queries.is_ack_requested(query):
                 self._send_query_response(
                     query, queries.Response(query.lamport_time, query.id, self.name, b"", True)
                 )
@@ -142,10 +142,10 @@ class Gossip(SerfMembership):
             self._record_response(response)
             return
         message = queries.encode_response(response)
-        self._send(query.asker, wire.encode(wire.User(message)), self._table.get(query.asker_name))
+        self._send(query.asker, wire.encode(wire.UserMessage(message)), self._table.get(query.asker_name))
         if 0 < query.relay_factor < len(self._records):
             relay = wire.encode(
-                wire.User(queries.encode_relayed_response(query.asker, query.asker_name, message))
+                wire.UserMessage(queries.encode_relayed_response(query.asker, query.asker_name, message))
             )
             for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay_query_responses):
                 self._send(node.address, relay, node)
@@ -156,7 +156,7 @@ class Gossip(SerfMembership):
     def _relay_query_response(self, payload: bytes) -> None:
         """Forward a relayed response to the query's originator. Raises MalformedMessage."""
         to, name, message = queries.decode_relayed_response(payload)
-        self._send(to, wire.encode(wire.User(message)), self._table.get(name))
+        self._send(to, wire.encode(wire.UserMessage(message)), self._table.get(name))
 
     def _record_response(self, response: queries.Response) -> None:
         """Record a response to an open query. Acks, duplicates and late responses are ignored."""

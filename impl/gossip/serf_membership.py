@@ -458,13 +458,14 @@ class SerfMembership(Memberlist):
         }
 
     def _on_reconnect_timer(self) -> None:
-        """Try to reconnect to a failed member, with the probability of `formulas.reconnect_probability`.
+        """Try to reconnect to a failed member, with the probability of
+        `formulas.compute_reconnect_probability`.
 
         Choose among the least recently tried members. (Serf chooses among all, so it may try a crashed member
         repeatedly while a live but isolated one waits.)
         """
         alive = len(self._records) - len(self._failed) - len(self._left)
-        probability = formulas.reconnect_probability(len(self._failed), alive)
+        probability = formulas.compute_reconnect_probability(len(self._failed), alive)
         if self._phase != "member" or self._random.random() >= probability:
             self._schedule_next_reconnect("")
             return
@@ -501,4 +502,4 @@ class SerfMembership(Memberlist):
         message: serf_messages.Message,
         on_done: Callable[[], None] | None = None,
     ) -> None:
-        queue.add(wire.encode(wire.User(serf_messages.encode(message))), on_done=on_done)
+        queue.add(wire.encode(wire.UserMessage(serf_messages.encode(message))), on_done=on_done)

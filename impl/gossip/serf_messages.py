@@ -91,9 +91,9 @@ def encode(message: Message) -> bytes:
     match message:
         case LeaveIntent():
             fields = {"LTime": message.lamport_time, "Node": message.node, "Prune": message.prune}
-            return bytes((_MessageType.LEAVE,)) + wire.pack(fields)
+            return bytes((_MessageType.LEAVE,)) + wire.encode_msgpack(fields)
         case JoinIntent():
-            return bytes((_MessageType.JOIN,)) + wire.pack(
+            return bytes((_MessageType.JOIN,)) + wire.encode_msgpack(
                 {"LTime": message.lamport_time, "Node": message.node}
             )
         case EventMessage():
@@ -103,7 +103,7 @@ def encode(message: Message) -> bytes:
                 "Payload": message.payload,
                 "CC": message.coalesce,
             }
-            return bytes((_MessageType.USER_EVENT,)) + wire.pack(fields)
+            return bytes((_MessageType.USER_EVENT,)) + wire.encode_msgpack(fields)
 
 
 def decode(data: bytes) -> Message | None:
@@ -115,15 +115,15 @@ def decode(data: bytes) -> Message | None:
         raise MalformedMessage("empty Serf message")
     match data[0]:
         case _MessageType.LEAVE:
-            fields = FieldReader("leave intent", wire.unpack(data[1:]))
+            fields = FieldReader("leave intent", wire.decode_msgpack(data[1:]))
             return LeaveIntent(
                 _read_lamport_time(fields, "LTime"), fields.read_name("Node"), fields.read_boolean("Prune")
             )
         case _MessageType.JOIN:
-            fields = FieldReader("join intent", wire.unpack(data[1:]))
+            fields = FieldReader("join intent", wire.decode_msgpack(data[1:]))
             return JoinIntent(_read_lamport_time(fields, "LTime"), fields.read_name("Node"))
         case _MessageType.USER_EVENT:
-            fields = FieldReader("user event", wire.unpack(data[1:]))
+            fields = FieldReader("user event", wire.decode_msgpack(data[1:]))
             return EventMessage(
                 _read_lamport_time(fields, "LTime"),
                 fields.read_text("Name"),
@@ -152,14 +152,14 @@ def encode_state(state: SerfPushPullState) -> bytes:
         ],
         "QueryLTime": state.query_time,
     }
-    return bytes((_MessageType.PUSH_PULL,)) + wire.pack(fields)
+    return bytes((_MessageType.PUSH_PULL,)) + wire.encode_msgpack(fields)
 
 
 def decode_state(data: bytes) -> SerfPushPullState:
     """Decode the user state of a push/pull. Raises `MalformedMessage`."""
     if data[:1] != bytes((_MessageType.PUSH_PULL,)):
         raise MalformedMessage("user state is not Serf's push/pull")
-    fields = FieldReader("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
+    fields = FieldReader("Serf push/pull", wire.decode_msgpack(data[1:], _NODES_MAX))
     times = fields.read_raw("StatusLTimes") or {}
     if not isinstance(times, dict) or not all(
         type(time) is int and 0 <= time <= LAMPORT_MAX for time in times.values()
@@ -179,7 +179,7 @@ def decode_state(data: bytes) -> SerfPushPullState:
 
 def encode_tags(tags: Mapping[str, str]) -> bytes:
     """Encode tags as member metadata. Raises `PayloadTooLarge` above 512 bytes."""
-    meta = bytes((_TAGS,)) + wire.pack(dict(tags))
+    meta = bytes((_TAGS,)) + wire.encode_msgpack(dict(tags))
     if len(meta) > wire.META_BYTES_MAX:
         raise PayloadTooLarge(f"tags take {len(meta)} bytes, {wire.META_BYTES_MAX} are allowed")
     return meta
@@ -189,7 +189,7 @@ def decode_tags(meta: bytes) -> dict[str, str]:
     """Decode member metadata as tags. Raises `MalformedMessage`."""
     if meta[:1] != bytes((_TAGS,)):
         return {"role": meta.decode(errors="replace")}
-    value = wire.unpack(meta[1:])
+    value = wire.decode_msgpack(meta[1:])
     if not isinstance(value, dict):
         raise MalformedMessage("tags are not a map")
     try:

@@ -20,7 +20,7 @@ from .wire import FieldReader, MessageKind
 
 def encode_user_message(payload: bytes) -> bytes:
     """Encode a user message for a stream, with a header that gives its length."""
-    return bytes((MessageKind.USER,)) + wire.pack({"UserMsgLen": len(payload)}) + payload
+    return bytes((MessageKind.USER,)) + wire.encode_msgpack({"UserMsgLen": len(payload)}) + payload
 
 
 class StreamReader:
@@ -65,7 +65,7 @@ class StreamReader:
                 return self._read_push_pull()
             case MessageKind.USER:
                 payload = self._read_trailing_bytes("user message", "UserMsgLen")
-                return None if payload is None else wire.User(payload)
+                return None if payload is None else wire.UserMessage(payload)
             case MessageKind.PING | MessageKind.ACK | MessageKind.ERROR:
                 value = self._read_next_value()
                 return None if value is _MISSING else self._decode_ping_ack_or_error(value)

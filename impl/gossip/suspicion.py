@@ -26,7 +26,7 @@ class Suspicion:
     @property
     def deadline_ns(self) -> int:
         """When the suspect is to be declared dead. May lie in the past after a confirmation."""
-        return self._start_ns + formulas.suspicion_timeout_ns(
+        return self._start_ns + formulas.compute_suspicion_timeout_ns(
             self.confirmations, self._expected, self._min_ns, self._max_ns
         )
 

@@ -231,12 +231,12 @@ class Swim:
         self._broadcast(update)
         self._table.set_state(node, SUSPECT, self._now)
         n = len(self._table)
-        min_ns = formulas.suspicion_timeout_min_ns(
+        min_ns = formulas.compute_suspicion_timeout_min_ns(
             self.config.suspicion_multiplier, n, self.config.probe_interval_ns
         )
         suspicion = Suspicion(
             accuser=update.accuser,
-            expected=formulas.expected_confirmations(self.config.suspicion_multiplier, n),
+            expected=formulas.compute_expected_confirmations(self.config.suspicion_multiplier, n),
             min_ns=min_ns,
             max_ns=self.config.suspicion_max_timeout_multiplier * min_ns,
             now_ns=self._now,

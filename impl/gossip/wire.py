@@ -151,7 +151,7 @@ class Dead(msgspec.Struct, frozen=True):
     accuser: str
 
 
-class User(msgspec.Struct, frozen=True):
+class UserMessage(msgspec.Struct, frozen=True):
     """A message whose payload memberlist passes on to the layer above it, which is Serf."""
 
     payload: bytes
@@ -183,8 +183,8 @@ class ErrorReply(msgspec.Struct, frozen=True):
     text: str
 
 
-PacketMessage = Ping | IndirectPing | Ack | Nack | Suspect | Alive | Dead | User
-StreamMessage = PushPull | Ping | Ack | User | ErrorReply
+PacketMessage = Ping | IndirectPing | Ack | Nack | Suspect | Alive | Dead | UserMessage
+StreamMessage = PushPull | Ping | Ack | UserMessage | ErrorReply
 
 
 # --- writing
@@ -193,12 +193,13 @@ StreamMessage = PushPull | Ping | Ack | User | ErrorReply
 def encode(message: PacketMessage | StreamMessage) -> bytes:
     """Encode one message, without the compound or checksum header that `encode_packet` adds.
 
-    A `User` message is encoded for a datagram. `stream.encode_user_message` encodes one for a TCP stream.
+    A `UserMessage` is encoded for a datagram. `stream.encode_user_message` encodes one for a TCP
+    stream.
     """
     match message:
         case Ping():
             fields = {"SeqNo": message.sequence, "Node": message.node} | _encode_ping_source_fields(message)
-            return _PING + pack(fields)
+            return _PING + encode_msgpack(fields)
         case IndirectPing():
             fields = {
                 "SeqNo": message.sequence,
@@ -207,14 +208,14 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
                 "Node": message.node,
                 "Nack": message.nack,
             }
-            return _INDIRECT_PING + pack(fields | _encode_ping_source_fields(message))
+            return _INDIRECT_PING + encode_msgpack(fields | _encode_ping_source_fields(message))
         case Ack():
-            return _ACK + pack({"SeqNo": message.sequence, "Payload": message.payload or None})
+            return _ACK + encode_msgpack({"SeqNo": message.sequence, "Payload": message.payload or None})
         case Nack():
-            return _NACK + pack({"SeqNo": message.sequence})
+            return _NACK + encode_msgpack({"SeqNo": message.sequence})
         case Suspect() | Dead():
             fields = {"Incarnation": message.incarnation, "Node": message.node, "From": message.accuser}
-            return (_SUSPECT if isinstance(message, Suspect) else _DEAD) + pack(fields)
+            return (_SUSPECT if isinstance(message, Suspect) else _DEAD) + encode_msgpack(fields)
         case Alive():
             fields = {
                 "Incarnation": message.incarnation,
@@ -224,16 +225,16 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
                 "Meta": message.meta,
                 "Vsn": bytes(message.versions),
             }
-            return _ALIVE + pack(fields)
-        case User():
+            return _ALIVE + encode_msgpack(fields)
+        case UserMessage():
             return _USER + message.payload
         case PushPull():
             return _encode_push_pull(message)
         case ErrorReply():
-            return _ERROR + pack({"Error": message.text})
+            return _ERROR + encode_msgpack({"Error": message.text})
 
 
-def pack(value: object) -> bytes:
+def encode_msgpack(value: object) -> bytes:
     """Encode `value` in the msgpack dialect that go-msgpack 0.5 reads."""
     packed: bytes = msgpack.packb(value, use_bin_type=False)
     return packed
@@ -271,7 +272,9 @@ def _encode_ping_source_fields(message: Ping | IndirectPing) -> dict[str, Any]:
 def _encode_push_pull(message: PushPull) -> bytes:
     pieces = [
         _PUSH_PULL,
-        pack({"Nodes": len(message.nodes), "UserStateLen": len(message.user_state), "Join": message.join}),
+        encode_msgpack(
+            {"Nodes": len(message.nodes), "UserStateLen": len(message.user_state), "Join": message.join}
+        ),
     ]
     pieces += map(encode_node_state, message.nodes)
     pieces.append(message.user_state)
@@ -281,7 +284,7 @@ def _encode_push_pull(message: PushPull) -> bytes:
 @lru_cache(NODE_CACHE_SIZE)
 def encode_node_state(node: NodeState) -> bytes:
     """Encode one member's state for a push/pull."""
-    return pack(
+    return encode_msgpack(
         {
             "Name": node.name,
             "Addr": node.address,
@@ -310,13 +313,13 @@ def decode_packet(data: bytes) -> list[PacketMessage]:
                 f"packet checksum is {zlib.crc32(data):08x}, its header says {expected:08x}"
             )
     if data[:1] == _COMPRESS:
-        data = decode_compressed(unpack(data[1:]), PACKET_BYTES_MAX)
+        data = decode_compressed(decode_msgpack(data[1:]), PACKET_BYTES_MAX)
     if data[:1] == _COMPOUND:
         return [_decode_message(part) for part in _split_compound(data)]
     return [_decode_message(data)]
 
 
-def unpack(data: bytes, array_max: int = _ARRAY_MAX) -> object:
+def decode_msgpack(data: bytes, array_max: int = _ARRAY_MAX) -> object:
     """Decode exactly one msgpack value, with strings as bytes. Raises `MalformedMessage`."""
     try:
         return msgpack.unpackb(data, raw=True, max_array_len=array_max)
@@ -361,11 +364,11 @@ def _decode_message(data: bytes) -> PacketMessage:
     if not data:
         raise MalformedMessage("empty message")
     if data[:1] == _USER:
-        return User(data[1:])
+        return UserMessage(data[1:])
     decoder = _PACKET_DECODERS.get(data[0])
     if decoder is None:
         raise MalformedMessage(f"message type {data[0]} in a packet")
-    return decoder(unpack(data[1:]))
+    return decoder(decode_msgpack(data[1:]))
 
 
 def decode_ping(value: object) -> Ping:
@@ -437,7 +440,7 @@ def decode_node_state(data: bytes) -> NodeState:
 
 
 def _decode_node_state_uncached(data: bytes) -> NodeState:
-    fields = FieldReader("push/pull node", unpack(data))
+    fields = FieldReader("push/pull node", decode_msgpack(data))
     return NodeState(
         name=fields.read_name("Name"),
         address=fields.read_address("Addr"),

@@ -20,7 +20,7 @@ from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.http import enterprise
 from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.http.exchange import Exchange, Route
-from splitbrain.impl.http.response import TEXT, ClientGone, HttpError, Response
+from splitbrain.impl.http.response import TEXT, ClientDisconnected, HttpError, Response
 from splitbrain.impl.requests import FailureCode, RequestFailed
 
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
@@ -65,7 +65,7 @@ class Application:
         path: bytes = scope["raw_path"]
         try:
             response = await self._dispatch_to_route(scope, path, receive)
-        except ClientGone:
+        except ClientDisconnected:
             return
         except HttpError as error:
             response = Response(error.status, (TEXT, *error.headers), str(error).encode())
@@ -135,7 +135,7 @@ async def _send_streaming_response(
     try:
         async for piece in pieces:
             await send({"type": "http.response.body", "body": piece, "more_body": True})
-    except ClientGone:
+    except ClientDisconnected:
         return
     await send({"type": "http.response.body", "body": b""})
 

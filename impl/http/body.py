@@ -26,7 +26,7 @@ DEPTH_MAX = 64
 stack where it is forwarded."""
 
 
-async def read(exchange: Exchange, kind: type[Kind], *, optional: bool = False) -> Kind:
+async def read_json_body(exchange: Exchange, kind: type[Kind], *, optional: bool = False) -> Kind:
     """Decode the request's JSON body as the type `kind`. Raises HttpError 400 if the body is invalid.
 
     All fields of `kind` must have defaults. With `optional`, an empty body is accepted, and gives those
@@ -36,21 +36,21 @@ async def read(exchange: Exchange, kind: type[Kind], *, optional: bool = False) 
     if optional and not body:
         return kind()
     try:
-        return decode(body, kind)
+        return decode_json(body, kind)
     except ValueError as error:
         raise HttpError(400, f"Request decode failed: {error}") from None
 
 
-def decode(data: bytes, kind: type[Kind]) -> Kind:
+def decode_json(data: bytes, kind: type[Kind]) -> Kind:
     """Decode JSON bytes as `kind`. Raises ValueError for any invalid input."""
     try:
         value = msgspec.json.decode(data)
     except (msgspec.MsgspecError, RecursionError) as error:
         raise ValueError(str(error)) from error
-    return convert(value, kind)
+    return convert_to_struct(value, kind)
 
 
-def convert(value: Any, kind: type[Kind]) -> Kind:
+def convert_to_struct(value: Any, kind: type[Kind]) -> Kind:
     """Convert a decoded JSON or HCL value to `kind`. Raises ValueError for any invalid input."""
     try:
         made = msgspec.convert(_normalize_field_names(value, _type_info(kind)), kind)

@@ -18,7 +18,7 @@ from splitbrain.impl.acl.authority import Authorizer
 from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.http.filter import compile_expression
 from splitbrain.impl.http.parameters import Parameters, parse_options, parse_parameters
-from splitbrain.impl.http.response import JSON, ClientGone, Header, HttpError, Response
+from splitbrain.impl.http.response import JSON, ClientDisconnected, Header, HttpError, Response
 from splitbrain.impl.requests import LeaderRequest, Options, Reply, ServerRequest
 from splitbrain.impl.state import Command, Query
 
@@ -113,8 +113,8 @@ class Exchange(NamedTuple):
     ) -> Reply[Result]:
         """Send a request to the cluster with this HTTP request's options, and return the reply.
 
-        With `at_once`, `?index` is ignored and the request never blocks. Raises RequestFailed, ClientGone or
-        HttpError.
+        With `at_once`, `?index` is ignored and the request never blocks. Raises RequestFailed,
+        ClientDisconnected or HttpError.
         """
         options = self.options
         if not options.min_index:
@@ -127,13 +127,13 @@ class Exchange(NamedTuple):
         return await self.await_while_connected(self.agent.request(request, options))
 
     async def await_while_connected(self, work: Awaitable[Result]) -> Result:
-        """Await `work`. If the client disconnects first, cancel it and raise ClientGone."""
+        """Await `work`. If the client disconnects first, cancel it and raise ClientDisconnected."""
         asking = asyncio.ensure_future(work)
         gone = asyncio.ensure_future(self._wait_for_disconnect())
         try:
             await asyncio.wait((asking, gone), return_when=asyncio.FIRST_COMPLETED)
             if not asking.done():
-                raise ClientGone
+                raise ClientDisconnected
             return asking.result()
         finally:
             asking.cancel()
@@ -165,7 +165,8 @@ class Exchange(NamedTuple):
     async def read_body(self, size_max: int) -> bytes:
         """Read the whole request body.
 
-        Raises HttpError 413 if it is longer than `size_max` bytes, and ClientGone if the client disconnects.
+        Raises HttpError 413 if it is longer than `size_max` bytes, and ClientDisconnected if the client
+        disconnects.
         """
         announced = self.get_content_length()
         if announced is not None and announced > size_max:
@@ -174,7 +175,7 @@ class Exchange(NamedTuple):
         while True:
             message = await self.receive()
             if message["type"] == "http.disconnect":
-                raise ClientGone
+                raise ClientDisconnected
             body += message["body"]
             if len(body) > size_max:
                 raise _make_too_large_error(len(body), size_max)

@@ -33,5 +33,5 @@ class HttpError(Exception):
         self.headers = headers
 
 
-class ClientGone(Exception):
+class ClientDisconnected(Exception):
     """The client has closed the connection, so no response can be sent."""

@@ -189,7 +189,7 @@ class _CloseOnConnectProtocol(asyncio.Protocol):
         transport.close()
 
 
-async def serve(agent: AgentWithRoutes, ports: Ports) -> HttpServer:
+async def start_http_server(agent: AgentWithRoutes, ports: Ports) -> HttpServer:
     """Start the HTTP server on the configured addresses. Raises OSError if a port is taken."""
     config = Config(
         cast(Any, Application(agent)),

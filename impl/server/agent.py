@@ -43,7 +43,7 @@ from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.rate_limits import RateLimits
 from splitbrain.impl.server.recovery import apply_peers_file_recovery
 from splitbrain.impl.server.routing import Router
-from splitbrain.impl.server.rpc_tls import RpcNetwork
+from splitbrain.impl.server.rpc_tls import NetworkWithOutgoingTls
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
 from splitbrain.impl.server.servers import (
     ServerList,
@@ -99,7 +99,9 @@ class Agent:
         self._servers = ServerList(ports.random)
         self.tls = TlsContexts(config.tls)
         """The current TLS contexts. A reload replaces them."""
-        network = RpcNetwork(ports.network, lambda: self.tls, self._find_server_datacenter, config.dns.domain)
+        network = NetworkWithOutgoingTls(
+            ports.network, lambda: self.tls, self._find_server_datacenter, config.dns.domain
+        )
         to_servers = replace(ports, network=network)
         self._router = Router(config, to_servers, self._servers, self._find_server_address)
         self._links = RaftLinks(to_servers, self._find_server_address)

@@ -77,14 +77,14 @@ class WrongServerError(RequestFailed):
 
 
 class PromiseResponse(msgspec.Struct, frozen=True):
-    """The response to `Promise`: the acceptor's Paxos state."""
+    """The response to `PaxosPrepare`: the acceptor's Paxos state."""
 
     ledger: PaxosState
     member: bool
     """Whether the server already belongs to a cluster."""
 
 
-class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise"):
+class PaxosPrepare(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise"):
     """Paxos phase 1: a request to reject all lower ballots. The response shows whether it was granted."""
 
     server: str
@@ -99,7 +99,7 @@ class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise
         )
 
 
-class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
+class PaxosAccept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
     """Paxos phase 2: a request to accept an initial configuration, unless a higher ballot was promised."""
 
     server: str
@@ -124,7 +124,7 @@ class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
         return True
 
 
-class BootstrapPeer(ServerContext, Protocol):
+class BootstrapContext(ServerContext, Protocol):
     """The interface through which the bootstrap uses its own server: a `ServerContext` that also has a
     `Bootstrapper` and can call other servers."""
 
@@ -136,7 +136,7 @@ class BootstrapPeer(ServerContext, Protocol):
 
 def _get_bootstrapper(server: ServerContext) -> Bootstrapper:
     # `ServerContext` leaves the bootstrapper out, because no feature may use it.
-    return cast(BootstrapPeer, server).bootstrapper
+    return cast(BootstrapContext, server).bootstrapper
 
 
 class Bootstrapper:
@@ -217,7 +217,7 @@ class Bootstrapper:
     # --- Proposing
 
     async def try_to_form_cluster(
-        self, servers: Sequence[ServerInfo], expect: int, peer: BootstrapPeer, ports: Ports
+        self, servers: Sequence[ServerInfo], expect: int, peer: BootstrapContext, ports: Ports
     ) -> bool:
         """Run one Paxos round among `servers` to decide the initial Raft configuration, or to learn an
         earlier decision.
@@ -230,7 +230,7 @@ class Bootstrapper:
             return True
         last = self._ledger.promised.round
         ballot = Ballot(min(max(self._round, last) + 1, last + ROUND_STEP_MAX), self._server)
-        responses = await self._call_all_servers(servers, lambda server: Promise(server, ballot), peer)
+        responses = await self._call_all_servers(servers, lambda server: PaxosPrepare(server, ballot), peer)
         ledgers = {server: response.ledger for server, response in responses.items()}
         decided = next((one.founded for one in ledgers.values() if one.founded is not None), None)
         if decided is None and any(response.member for response in responses.values()):
@@ -249,7 +249,7 @@ class Bootstrapper:
                 decided = Configuration(tuple(Server(one.id, one.address_text) for one in first))
             proposed = decided
             votes = await self._call_all_servers(
-                servers, lambda server: Accept(server, ballot, proposed), peer
+                servers, lambda server: PaxosAccept(server, ballot, proposed), peer
             )
             if sum(votes.values()) < expect:
                 return False
@@ -261,7 +261,7 @@ class Bootstrapper:
         self,
         servers: Sequence[ServerInfo],
         make_request: Callable[[str], ServerRequest[Result]],
-        peer: BootstrapPeer,
+        peer: BootstrapContext,
     ) -> dict[str, Result]:
         """Send a request to each server, and return the responses by server id. Failed calls are left out."""
 
@@ -280,4 +280,4 @@ class Bootstrapper:
         return dict(answer for answer in answers if answer is not None)
 
 
-REQUESTS = (Promise, Accept, AnnounceDecision)
+REQUESTS = (PaxosPrepare, PaxosAccept, AnnounceDecision)

@@ -26,7 +26,7 @@ from uuid import UUID
 import msgspec
 
 from splitbrain.impl.acl.authority import ANONYMOUS_ID, Authorizer, PermissionDenied
-from splitbrain.impl.acl.policy import Access, Rule, parse
+from splitbrain.impl.acl.policy import Access, Rule, parse_policy
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
 from splitbrain.impl.features.acl import permissions, visibility
@@ -58,7 +58,7 @@ from splitbrain.impl.features.acl.rows import (
 from splitbrain.impl.features.acl.visibility import AclContext
 from splitbrain.impl.features.feature import LeaderContext
 from splitbrain.impl.features.query.execution import ExecuteLocalQuery
-from splitbrain.impl.features.query.rows import resolve
+from splitbrain.impl.features.query.rows import find_query_by_id_or_name
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import FailureCode, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
@@ -344,7 +344,7 @@ def _find_prepared_query_token(query: Query[Any], store: Store) -> str:
     if not isinstance(query, ExecuteLocalQuery):
         return ""
     try:
-        found = resolve(store, query.asked.name)
+        found = find_query_by_id_or_name(store, query.asked.name)
     except ValueError:
         return ""
     return "" if found is None else found.token
@@ -352,4 +352,4 @@ def _find_prepared_query_token(query: Query[Any], store: Store) -> str:
 
 @lru_cache(AUTHORITIES_MAX)
 def _compile_authorizer(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authorizer:
-    return Authorizer([rule for text in policies for rule in parse(text)], default_allows, accessor)
+    return Authorizer([rule for text in policies for rule in parse_policy(text)], default_allows, accessor)

@@ -22,7 +22,7 @@ import msgspec
 
 from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import MalformedMessage, StreamReader, keys
-from splitbrain.impl.gossip.encryption import EncryptedStreamReader, KeyRefused, Keyring
+from splitbrain.impl.gossip.encryption import EncryptedStreamReader, Keyring, KeyringError
 from splitbrain.impl.gossip.keys import KeyringResponse
 from splitbrain.impl.ports import Ports
 
@@ -65,7 +65,7 @@ class GossipKeyring:
         if kept or given:
             try:
                 keyring = Keyring(kept or [given], self._ports.random)
-            except KeyRefused as error:
+            except KeyringError as error:
                 raise self._make_file_error(str(error)) from None
             if not kept:
                 await self._write_keyring_file(keyring)
@@ -133,12 +133,12 @@ class GossipKeyring:
             if self._keyring is None:
                 return KeyringResponse(False, _NO_KEYS if question == keys.LIST else _NO_KEYRING)
             if question == keys.LIST:
-                return keys.list_keys(self._keyring)
+                return keys.build_key_list_response(self._keyring)
             self._log.info("asked to %s", question.removeprefix("_serf_").replace("-", " "))
             try:
                 changed = keys.CHANGES[question](self._keyring, keys.decode_request(payload))
                 await self._write_keyring_file(changed)
-            except (KeyRefused, MalformedMessage, OSError) as error:
+            except (KeyringError, MalformedMessage, OSError) as error:
                 self._log.error("the keyring was not changed: %s", error)
                 return KeyringResponse(False, str(error))
             self._keyring = changed

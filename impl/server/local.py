@@ -437,7 +437,7 @@ class LocalState:
         Raises RequestFailed.
         """
         name = self._config.node_name
-        there = (await self._send_request(catalog.GetNodeContents(name))).result
+        there = (await self._send_request(catalog.GetNodeWithServicesAndChecks(name))).result
         node = catalog.make_agent_node(
             self._config.advertise_addr, name, self._config.node_id, self._config.node_meta
         )
@@ -459,10 +459,16 @@ class LocalState:
         changed = catalog.Register(
             node,
             tuple(
-                one for one in self.services.values() if not catalog.is_same_row(services.get(one.id), one)
+                one
+                for one in self.services.values()
+                if not catalog.is_equal_ignoring_raft_indexes(services.get(one.id), one)
             ),
-            tuple(one for one in self.checks.values() if not catalog.is_same_row(checks.get(one.id), one)),
-            skip_node_update=there is not None and catalog.is_same_row(there.node, node),
+            tuple(
+                one
+                for one in self.checks.values()
+                if not catalog.is_equal_ignoring_raft_indexes(checks.get(one.id), one)
+            ),
+            skip_node_update=there is not None and catalog.is_equal_ignoring_raft_indexes(there.node, node),
         )
         if not (changed.services or changed.checks) and changed.skip_node_update:
             return True

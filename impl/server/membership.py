@@ -36,9 +36,9 @@ from splitbrain.impl.requests import RequestFailed, ServerContext, ServerIdentit
 from splitbrain.impl.server.bootstrap import TURN_NS, Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import (
-    ClusterView,
     NonVoterHealth,
     NonVoterStabilityTracker,
+    ServerHealthView,
     choose_configuration_change,
 )
 from splitbrain.impl.server.routing import Router
@@ -236,12 +236,14 @@ class RaftMembershipManager:
             None,
         )
 
-    def _build_cluster_view(self, alive: Sequence[ServerInfo], autopilot: AutopilotConfig) -> ClusterView:
+    def _build_cluster_view(
+        self, alive: Sequence[ServerInfo], autopilot: AutopilotConfig
+    ) -> ServerHealthView:
         core, now_ns = self._driver.core, self._ports.clock.monotonic_ns()
         here = frozenset(server.id for server in alive)  # perhaps under another name
         heard = {id_ for id_, one in core.progress.items() if now_ns - one.contact_ns <= SILENT_NS}
         answering = {id_ for id_ in heard if core.progress[id_].has_answered}
-        return ClusterView(
+        return ServerHealthView(
             alive=here,
             heard=frozenset({core.id, *heard}),
             answering=frozenset({core.id, *answering}),

@@ -22,7 +22,7 @@ from splitbrain.impl.raft.membership import apply_change
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterView:
+class ServerHealthView:
     """The leader's view of the servers' health, as sets of server ids."""
 
     alive: frozenset[str]
@@ -41,7 +41,7 @@ class ClusterView:
 
 
 def choose_configuration_change(
-    configuration: Configuration, known: ClusterView, *, cleans_up: bool, voters_min: int
+    configuration: Configuration, known: ServerHealthView, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
     """Return the next promotion or removal of a server, or None if there is nothing to do.
 

@@ -84,7 +84,7 @@ class ConnectionLost(Exception):
 # --- On the wire
 
 
-class Call(msgspec.Struct, array_like=True, frozen=True, tag=0):
+class RpcRequest(msgspec.Struct, array_like=True, frozen=True, tag=0):
     """The wire message that carries a request."""
 
     id: int
@@ -94,13 +94,13 @@ class Call(msgspec.Struct, array_like=True, frozen=True, tag=0):
     """Whether a server forwarded the call. The receiver must not forward it again, which prevents loops."""
 
 
-class Cancel(msgspec.Struct, array_like=True, frozen=True, tag=1):
+class RpcCancellation(msgspec.Struct, array_like=True, frozen=True, tag=1):
     """The wire message that cancels the call `id`."""
 
     id: int
 
 
-class Answer(msgspec.Struct, array_like=True, frozen=True, tag=0):
+class RpcResponse(msgspec.Struct, array_like=True, frozen=True, tag=0):
     """The wire message that carries a successful response."""
 
     id: int
@@ -111,7 +111,7 @@ class Answer(msgspec.Struct, array_like=True, frozen=True, tag=0):
     filtered: bool = False
 
 
-class Failure(msgspec.Struct, array_like=True, frozen=True, tag=1):
+class RpcErrorResponse(msgspec.Struct, array_like=True, frozen=True, tag=1):
     """The wire message that carries an error response."""
 
     id: int
@@ -120,7 +120,7 @@ class Failure(msgspec.Struct, array_like=True, frozen=True, tag=1):
 
 
 class ResponsePart(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """One piece of a long response. The concatenated pieces are an encoded `Answer`."""
+    """One piece of a long response. The concatenated pieces are an encoded `RpcResponse`."""
 
     id: int
     data: bytes
@@ -128,8 +128,8 @@ class ResponsePart(msgspec.Struct, array_like=True, frozen=True, tag=2):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_call = msgspec.msgpack.Decoder(Call | Cancel).decode
-_decode_answer = msgspec.msgpack.Decoder(Answer | Failure | ResponsePart).decode
+_decode_call = msgspec.msgpack.Decoder(RpcRequest | RpcCancellation).decode
+_decode_answer = msgspec.msgpack.Decoder(RpcResponse | RpcErrorResponse | ResponsePart).decode
 
 
 class RpcServer:
@@ -151,7 +151,7 @@ class RpcServer:
         except DECODE_ERRORS as error:
             self._frames.log_and_abort(f"not a call: {error}")
             return
-        if isinstance(call, Cancel):
+        if isinstance(call, RpcCancellation):
             task = self._tasks.get(call.id)
             if task is not None:
                 task.cancel()
@@ -161,46 +161,52 @@ class RpcServer:
             return
         if len(self._tasks) >= CALLS_IN_PROGRESS_MAX:
             # Keep the connection open: it carries other calls, and some of them are writes.
-            self._frames.send(_encode(Failure(call.id, FailureCode.BUSY, TOO_MANY_CALLS)))
+            self._frames.send(_encode(RpcErrorResponse(call.id, FailureCode.BUSY, TOO_MANY_CALLS)))
             return
         try:
             if len(call.request) > REQUEST_BYTES_MAX:
                 raise msgspec.ValidationError(f"{len(call.request)} bytes; at most {REQUEST_BYTES_MAX}")
             request = self._decode(call.request)
         except DECODE_ERRORS as error:
-            self._frames.send(_encode(Failure(call.id, FailureCode.REFUSED, f"not a request: {error}")))
+            self._frames.send(
+                _encode(RpcErrorResponse(call.id, FailureCode.REFUSED, f"not a request: {error}"))
+            )
             return
         task = asyncio.get_running_loop().create_task(self._handle_call(call, request))
         self._tasks[call.id] = task
         task.add_done_callback(lambda _: self._tasks.pop(call.id))
 
-    async def _handle_call(self, call: Call, request: Request[Any]) -> None:
-        message: Answer | Failure
+    async def _handle_call(self, call: RpcRequest, request: Request[Any]) -> None:
+        message: RpcResponse | RpcErrorResponse
         done = has_side_effects(request)
         """Whether the request has an effect, so that it must not be retried if its response cannot be
         sent."""
         try:
             reply = await self._answer(request, call.options, call.forwarded)
             result = msgspec.Raw(_encode(reply.result))
-            message = Answer(
+            message = RpcResponse(
                 call.id, result, reply.index, reply.known_leader, reply.last_contact_ms, reply.filtered
             )
         except RequestFailed as error:
-            message = Failure(call.id, error.code, str(error))
+            message = RpcErrorResponse(call.id, error.code, str(error))
         except Exception as error:  # report a bug, or the caller would only see a timeout
             log.exception("answering %s", type(request).__name__)
-            message = Failure(
+            message = RpcErrorResponse(
                 call.id, FailureCode.UNKNOWN, f"internal error: {type(error).__name__}: {error}"
             )
         encoded = _encode(message)
         size_max = getattr(request, "answer_bytes_max", ANSWER_BYTES_MAX)
         if len(encoded) > size_max:
             why = f"the answer has {len(encoded)} bytes, at most {size_max} can be sent: ask for less"
-            encoded = _encode(Failure(call.id, FailureCode.UNKNOWN if done else FailureCode.REFUSED, why))
+            encoded = _encode(
+                RpcErrorResponse(call.id, FailureCode.UNKNOWN if done else FailureCode.REFUSED, why)
+            )
         if self._outbox.backlog_bytes + len(encoded) > UNREAD_BYTES_MAX and len(encoded) > PART_BYTES:
             # Fail only this call, so that the other calls on the connection keep their responses.
             why = f"{self._outbox.backlog_bytes} bytes are unread"
-            encoded = _encode(Failure(call.id, FailureCode.UNKNOWN if done else FailureCode.BUSY, why))
+            encoded = _encode(
+                RpcErrorResponse(call.id, FailureCode.UNKNOWN if done else FailureCode.BUSY, why)
+            )
         self._outbox.send(call.id, encoded)
 
     def _on_connection_lost(self) -> None:
@@ -336,7 +342,7 @@ class _RpcClient:
         call_id = self._next_id
         future: asyncio.Future[Reply[Any]] = asyncio.get_running_loop().create_future()
         self._waiting[call_id] = (request, future)
-        frames.send(_encode(Call(call_id, body, options, forwarded)))
+        frames.send(_encode(RpcRequest(call_id, body, options, forwarded)))
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
                 return await future
@@ -345,7 +351,7 @@ class _RpcClient:
         finally:
             self._parts.pop(call_id, None)
             if self._waiting.pop(call_id, None) is not None:
-                frames.send(_encode(Cancel(call_id)))
+                frames.send(_encode(RpcCancellation(call_id)))
 
     async def _await_shared_connection(self) -> FramedConnection:
         """Open the connection. All callers share one attempt, and cancelling a caller does not cancel it."""
@@ -392,16 +398,16 @@ class _RpcClient:
             assert self._frames is not None
             self._frames.log_and_abort(f"not an answer: {error}")
 
-    def _complete_call(self, message: Answer | Failure | ResponsePart) -> None:
+    def _complete_call(self, message: RpcResponse | RpcErrorResponse | ResponsePart) -> None:
         request, future = self._waiting.get(message.id, (None, None))
         if request is None or future is None or future.done():
             return  # the call was cancelled or timed out
-        if isinstance(message, Answer):
+        if isinstance(message, RpcResponse):
             result = self._decode_result(request, message.result)
             future.set_result(
                 Reply(result, message.index, message.known_leader, message.last_contact_ms, message.filtered)
             )
-        elif isinstance(message, Failure):
+        elif isinstance(message, RpcErrorResponse):
             future.set_exception(RequestFailed(message.text, message.code))
         else:
             raise msgspec.ValidationError("a part of a part")

@@ -31,7 +31,7 @@ def has_server_certificate(session: Session, datacenter: str, domain: str) -> bo
     return any(one.lower() in accepted for one in session.get_peer_dns_names())
 
 
-class RpcNetwork:
+class NetworkWithOutgoingTls:
     """A `ports.Network` whose outgoing connections use TLS if the agent's TLS settings require it."""
 
     def __init__(

@@ -128,7 +128,7 @@ class ServerPort:
             connection.log_and_abort(f"not a Raft message: {error}")
             return
         term_max = self._driver.core.term + TERM_STEP_MAX
-        if message.term > term_max and not _can_recovery_explain_term_jump(
+        if message.term > term_max and not _is_plausible_term_after_recovery(
             message.term, self._driver.core.term
         ):
             if self._driver.core.configuration.get(message.source) is None:
@@ -145,7 +145,7 @@ class ServerPort:
         self._driver.receive(message)
 
 
-def _can_recovery_explain_term_jump(term: int, own_term: int) -> bool:
+def _is_plausible_term_after_recovery(term: int, own_term: int) -> bool:
     """Return whether a peer's very high `term` could be the result of manual recoveries (`peers.json`).
 
     Each recovery moves a server to a new range of terms, far above the previous range. `own_term` is this

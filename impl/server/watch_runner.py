@@ -23,7 +23,7 @@ from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server import probes
 from splitbrain.impl.watches.config import HttpHandler, Watch
-from splitbrain.impl.watches.plan import WatchCursor
+from splitbrain.impl.watches.plan import RunningWatchState
 
 log = logging.getLogger("agent.watch")
 
@@ -60,7 +60,7 @@ class WatchRunner:
             await asyncio.wait(tasks)
 
     async def _run_watch(self, watch: Watch) -> None:
-        cursor = WatchCursor(watch)
+        cursor = RunningWatchState(watch)
         while True:
             try:
                 index, body = await self._send_get_request(watch, *cursor.build_request())

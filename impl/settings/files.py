@@ -29,10 +29,10 @@ FILE_BYTES_MAX = 16 << 20
 _PROBLEMS_MAX = 20
 
 
-def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
+def read_settings_files(path: Path, file_format: str, warnings: list[str]) -> Iterator[Settings]:
     """Yield the settings of a file, or of each file directly in a directory, sorted by name.
 
-    `form` is the format, "json" or "hcl". If it is empty, each file's extension decides. Warnings are
+    `file_format` is "json" or "hcl". If it is empty, each file's extension decides. Warnings are
     appended to `warnings`. Raises BrokenConfig.
     """
     try:
@@ -42,29 +42,29 @@ def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
         for one in sorted(path.iterdir()):
             if one.is_dir():
                 continue
-            if form or one.suffix[1:] in FORMATS:
-                yield from read(one, form, warnings)
+            if file_format or one.suffix[1:] in FORMATS:
+                yield from read_settings_files(one, file_format, warnings)
             else:
                 warnings.append(f"{one} is skipped: a configuration file must end in .json or .hcl")
         return
     except OSError as error:
         raise BrokenConfig(f"{path}: {error.strerror}") from error
-    form = form or path.suffix[1:]
-    if form not in FORMATS:
+    file_format = file_format or path.suffix[1:]
+    if file_format not in FORMATS:
         raise BrokenConfig(f"{path}: a configuration ends in .json or .hcl, or has a -config-format")
     if len(data) > FILE_BYTES_MAX:
         raise BrokenConfig(f"{path}: it is larger than the limit of {FILE_BYTES_MAX >> 20} MiB: split it")
-    yield parse(data, str(path), form, warnings)
+    yield parse_settings(data, str(path), file_format, warnings)
 
 
-def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
-    """Parse configuration text in the format `form`. Raises BrokenConfig, which names `source`."""
+def parse_settings(data: bytes, source: str, file_format: str, warnings: list[str]) -> Settings:
+    """Parse configuration text in `file_format`. Raises BrokenConfig, which names `source`."""
     text = _decode_text(data, source)
     if not text.strip():
         return {}
-    objects = _parse_hcl_or_json(text, source, form)
+    objects = _parse_hcl_or_json(text, source, file_format)
     _check_number_ranges(objects, source)
-    return validate(objects, source, warnings)
+    return validate_and_flatten(objects, source, warnings)
 
 
 def _decode_text(data: bytes, source: str) -> str:
@@ -83,8 +83,8 @@ def _decode_text(data: bytes, source: str) -> str:
         ) from error
 
 
-def _parse_hcl_or_json(text: str, source: str, form: str) -> dict[str, Any]:
-    if form == "hcl":
+def _parse_hcl_or_json(text: str, source: str, file_format: str) -> dict[str, Any]:
+    if file_format == "hcl":
         try:
             return hcl.parse(text)
         except hcl.HclError as error:
@@ -119,13 +119,13 @@ def _check_number_ranges(objects: dict[str, Any], source: str) -> None:
             raise BrokenConfig(f"{source}: {name}: the number does not fit into 64 bits")
 
 
-def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Settings:
+def validate_and_flatten(parsed: dict[str, Any], source: str, warnings: list[str]) -> Settings:
     """Validate and flatten a parsed file into settings. Raises BrokenConfig, which lists the problems."""
     settings: Settings = {}
     old: Settings = {}
     """The values of deprecated keys, under their new names. A new key that is given overrides them."""
     wrong: list[str] = []
-    for name, value in _flatten_keys(given, "", wrong):
+    for name, value in _flatten_keys(parsed, "", wrong):
         key = KEYS[name]
         problem = _describe_type_mismatch(key.kind, value)
         if problem and (key.secret or "provider=" in str(value)):  # cloud auto-join has credentials
@@ -139,7 +139,7 @@ def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Setting
             if name == "acl_datacenter":  # this key once enabled ACLs
                 old["acl.enabled"] = True
         else:
-            settings = merge(settings, {key.now or name: value})
+            settings = merge_settings(settings, {key.now or name: value})
     if wrong:
         raise BrokenConfig(f"{source}: {'; '.join(wrong)}")
     return {**old, **settings}
@@ -224,7 +224,7 @@ def _format_short_repr(value: Any) -> str:
     return text if len(text) <= 60 else f"{text[:57]}..."
 
 
-def merge(settings: Settings, other: Settings) -> Settings:
+def merge_settings(settings: Settings, other: Settings) -> Settings:
     """Return `settings` overlaid with `other`: lists are concatenated, dicts merged, and the rest
     replaced."""
     merged = dict(settings)

@@ -11,7 +11,7 @@ from typing import Any
 
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.formats.flags import MissingFlagValue, UnknownFlag, parse_boolean_flag, pop_flags
-from splitbrain.impl.settings.files import Settings, merge
+from splitbrain.impl.settings.files import Settings, merge_settings
 from splitbrain.impl.settings.keys import KEYS, KeyDefinition, ValueType
 
 
@@ -83,7 +83,7 @@ def parse_flags(arguments: Sequence[str]) -> CommandLine:
             case "hcl":
                 pieces.append(text)
             case _:
-                settings = merge(settings, {_FLAGS[flag][0]: value})
+                settings = merge_settings(settings, {_FLAGS[flag][0]: value})
     if form not in (None, "json", "hcl"):
         raise UsageError(f"flag -config-format: {form!r} is neither json nor hcl")
     return CommandLine(settings, dev, paths, form or "", pieces)

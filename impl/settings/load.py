@@ -37,7 +37,7 @@ from splitbrain.impl.gossip import LAN, NAME_BYTES_MAX, WAN
 from splitbrain.impl.gossip import Config as GossipConfig
 from splitbrain.impl.net import address_templates, addresses
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.settings.files import Settings, merge, parse, read
+from splitbrain.impl.settings.files import Settings, merge_settings, parse_settings, read_settings_files
 from splitbrain.impl.settings.flags import (
     parse_flags,
 )
@@ -541,7 +541,7 @@ def _read_gossip_config(read: _SettingsReader, key: str, defaults: GossipConfig)
     return replace(defaults, **changes)
 
 
-def load(
+def load_agent_config(
     arguments: Sequence[str], environment: Mapping[str, str] = os.environ
 ) -> tuple[AgentConfig, list[str]]:
     """Build the configuration from the arguments after `agent`, and return it with the warnings.
@@ -553,15 +553,19 @@ def load(
     # As in Consul, list flags are merged before the files, and all other flags after them.
     settings = {key: value for key, value in line.settings.items() if isinstance(value, list)}
     for path in line.paths:
-        for read_there in read(path, line.form, warnings):
-            settings = merge(settings, read_there)
+        for read_there in read_settings_files(path, line.form, warnings):
+            settings = merge_settings(settings, read_there)
     local = environment.get("CONSUL_LOCAL_CONFIG", "")
-    settings = merge(settings, parse(os.fsencode(local), "CONSUL_LOCAL_CONFIG", "json", warnings))
-    settings = merge(
+    settings = merge_settings(
+        settings, parse_settings(os.fsencode(local), "CONSUL_LOCAL_CONFIG", "json", warnings)
+    )
+    settings = merge_settings(
         settings, {key: value for key, value in line.settings.items() if not isinstance(value, list)}
     )
     for number, piece in enumerate(line.pieces, 1):
-        settings = merge(settings, parse(os.fsencode(piece), f"-hcl, number {number}", "hcl", warnings))
+        settings = merge_settings(
+            settings, parse_settings(os.fsencode(piece), f"-hcl, number {number}", "hcl", warnings)
+        )
     config, _ = _build_config(settings, dev=line.dev, warnings=warnings)
     return config, [*warnings, *check_unsupported_keys(settings)]
 

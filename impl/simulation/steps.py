@@ -216,7 +216,7 @@ class StepRecorder:
             case wire.Dead():
                 left = message.accuser == message.node
                 return f"{member_to_node_name(message.node)} {'has left' if left else 'is dead'}."
-            case wire.User():
+            case wire.UserMessage():
                 return ""
             case _:
                 assert_never(message)

@@ -1,8 +1,8 @@
 """Invariant checks for complete agents of all datacenters that run in one simulator process.
 
-A simulator creates one `Watch` per cluster (see `impl.program` for the convention), reports every agent that
-starts or stops, and calls `observe` after every step. The watch checks cores and state machines, not the I/O
-layer: `raft.invariants`, `gossip.invariants`, and that equal logs produce equal states.
+A simulator creates one `ClusterInvariantChecker` per cluster (see `impl.program` for the convention), reports
+every agent that starts or stops, and calls `observe` after every step. It checks cores and state
+machines, not the I/O layer: `raft.invariants`, `gossip.invariants`, and that equal logs produce equal states.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class InvariantViolated(Exception):
     """A violated invariant. The message names the invariant and the nodes involved."""
 
 
-class Watch:
+class ClusterInvariantChecker:
     """A checker of the Raft and gossip invariants across all agents of one simulated cluster.
 
     The simulator calls `observe` after each step, which raises InvariantViolated if an invariant is broken.

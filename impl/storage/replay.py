@@ -27,7 +27,7 @@ SNAPSHOT_FILE = "snapshot"
 _SEGMENT_FILE = re.compile(r"log-([0-9a-f]{16})")
 
 
-def segment_file_name(number: int) -> str:
+def format_segment_file_name(number: int) -> str:
     return f"log-{number:016x}"
 
 
@@ -136,7 +136,7 @@ class _ReplayedLog:
         return self.restart[0] if self.restart else None
 
 
-def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
+def replay_snapshot_and_log(disk: Disk, trailing_entries: int) -> ReplayResult:
     """Read and validate the snapshot and all log segments. Raises CorruptData or DiskFailed."""
     names = _list_files(disk)
     snapshot = (
@@ -148,21 +148,21 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
             raise CorruptData(SNAPSHOT_FILE, 0, "there is a snapshot, but the log with term and vote is gone")
         return ReplayResult(RestoredState(), LogTerms(), [], 1, b"", None, [], None)
 
-    newest_data = _read_file(disk, segment_file_name(numbers[-1]))
-    oldest = decode_segment_header(segment_file_name(numbers[-1]), newest_data, numbers[-1]).oldest
+    newest_data = _read_file(disk, format_segment_file_name(numbers[-1]))
+    oldest = decode_segment_header(format_segment_file_name(numbers[-1]), newest_data, numbers[-1]).oldest
     log = _ReplayedLog()
     segments: list[LiveSegment] = []
     next_batch: int | None = None
     cut: TornTail | None = None
     for number in range(oldest, numbers[-1] + 1):
-        file = segment_file_name(number)
+        file = format_segment_file_name(number)
         if number not in numbers:
             raise CorruptData(file, 0, "the file is missing")
         data = newest_data if number == numbers[-1] else _read_file(disk, file)
         header = decode_segment_header(file, data, number)
         if next_batch is not None and header.first_batch != next_batch:
             why = f"the next batch here is {next_batch}, but {file} begins with batch {header.first_batch}"
-            raise CorruptData(segment_file_name(number - 1), segments[-1].size, why)
+            raise CorruptData(format_segment_file_name(number - 1), segments[-1].size, why)
         batches, next_batch, size, cut = decode_segment(file, data, header, newest=number == numbers[-1])
         segment = LiveSegment(number, size)
         for offset, batch in batches:

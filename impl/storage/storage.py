@@ -46,8 +46,8 @@ from splitbrain.impl.storage.replay import (
     SNAPSHOT_FILE,
     LiveSegment,
     ReplayResult,
-    replay,
-    segment_file_name,
+    format_segment_file_name,
+    replay_snapshot_and_log,
 )
 
 TRAILING_ENTRIES = 10240
@@ -104,14 +104,14 @@ class Storage:
         `load_state` receives the snapshot's data before anything is written. If it raises, the files stay as
         they are.
         """
-        found = replay(disk, trailing_entries)
+        found = replay_snapshot_and_log(disk, trailing_entries)
         if load_state is not None and found.restored.snapshot is not None:
             load_state(found.restored.snapshot.data)
         storage = cls(disk, found, trailing_entries, segment_bytes)
         if found.restart is not None or not found.segments:
             await storage._begin_segment([], found.restart)
         else:
-            await storage._replace_file(segment_file_name(found.segments[-1].number), found.newest)
+            await storage._replace_file(format_segment_file_name(found.segments[-1].number), found.newest)
         storage._remove_segments(found.leftovers)
         return storage, found.restored
 
@@ -181,7 +181,7 @@ class Storage:
             self._hard_state if self._pending_hard_state else None, None, self._take_pending_entries()
         )
         data = encode_batch(batch, newest.number, self._next_batch)
-        file = segment_file_name(newest.number)
+        file = format_segment_file_name(newest.number)
         with self._mark_storage_failed_on_error(file):
             self._disk.append(file, data)
             await self._disk.sync(file)
@@ -198,7 +198,7 @@ class Storage:
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)
         batch = Batch(self._hard_state, restart, self._take_pending_entries())
         data = encode_segment_header(header) + encode_batch(batch, number, self._next_batch)
-        await self._replace_file(segment_file_name(number), data)
+        await self._replace_file(format_segment_file_name(number), data)
         self._next_batch += 1
         segment = LiveSegment(number)
         segment.record_batch(len(data), batch.entries)
@@ -215,8 +215,8 @@ class Storage:
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for number in segments:
-            with self._mark_storage_failed_on_error(segment_file_name(number)):
-                self._disk.remove(segment_file_name(number))
+            with self._mark_storage_failed_on_error(format_segment_file_name(number)):
+                self._disk.remove(format_segment_file_name(number))
 
     def _check_not_failed(self) -> None:
         if self._failure is not None:

@@ -92,7 +92,7 @@ _subscribers = _LogSubscriberSet()
 
 
 @contextlib.contextmanager
-def subscribe(level: int, as_json: bool) -> Iterator[LogSubscriber]:
+def subscribe_to_logs(level: int, as_json: bool) -> Iterator[LogSubscriber]:
     """Subscribe to the log records at `level` and above for the duration of the context."""
     handlers = logging.getLogger().handlers
     formatter = (

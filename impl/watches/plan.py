@@ -75,7 +75,7 @@ class WatchPlan(msgspec.Struct, frozen=True):
         return f"/v1/catalog/{self.type}", {}
 
 
-class WatchCursor:
+class RunningWatchState:
     """The state of a running watch: its last index, its last result and its failure count."""
 
     def __init__(self, plan: WatchPlan) -> None:

@@ -107,7 +107,7 @@ class _LegacyPromises(Mapping[str, Promise]):
 
     def __getitem__(self, workload: str) -> Promise:
         # An adapter that answers for "every workload but gossip" does not mean those that were added later.
-        is_newer = workload in workloads.registry() and workload not in _OLD_WORKLOADS
+        is_newer = workload in workloads.get_workload_class_paths() and workload not in _OLD_WORKLOADS
         if is_newer and workload not in _list_custom_workload_names():
             raise KeyError(workload)
         sentence = self._owner.promise(self._system, workload, self._options)

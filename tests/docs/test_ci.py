@@ -12,7 +12,7 @@ import yaml
 
 from splitbrain.harness.night import plan
 from splitbrain.harness.store import list_runs
-from splitbrain.workloads import registry
+from splitbrain.workloads import get_workload_class_paths
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "nightly"
 SPLITBRAIN = Path(sysconfig.get_path("scripts")) / "splitbrain"
@@ -90,4 +90,4 @@ def test_cron_sends_mail_only_when_something_failed(tmp_path: Path, environment:
 
 
 def test_their_plan_can_be_read() -> None:
-    assert len(plan.read(EXAMPLES / "night.toml", [], seed=0).entries) > len(registry())
+    assert len(plan.read(EXAMPLES / "night.toml", [], seed=0).entries) > len(get_workload_class_paths())

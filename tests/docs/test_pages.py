@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain.harness import registry
 from splitbrain.nemesis import catalogue, partition
-from splitbrain.workloads import registry as workloads
+from splitbrain.workloads import get_workload_class_paths as workloads
 from tests.docs import generate_api, generate_cli
 
 ROOT = Path(__file__).parents[2]

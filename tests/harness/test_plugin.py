@@ -126,11 +126,15 @@ def test_a_workload_that_cannot_be_followed_says_so(tmp_path: Path) -> None:
     ("options", "tests"),
     [
         ([], [f"{name}-none" for name in workloads.DEFAULT]),
-        (["--workload=all"], [f"{name}-none" for name in workloads.registry()]),
+        (["--workload=all"], [f"{name}-none" for name in workloads.get_workload_class_paths()]),
         (["--workload=wr, set"], ["wr-none", "set-none"]),
         (
             ["--nightly"],
-            [f"{name}-{nemesis}-memory" for name in workloads.registry() for nemesis in (*NIGHTLY, "swarm")],
+            [
+                f"{name}-{nemesis}-memory"
+                for name in workloads.get_workload_class_paths()
+                for nemesis in (*NIGHTLY, "swarm")
+            ],
         ),
     ],
 )
@@ -207,7 +211,10 @@ def test_what_is_not_promised_and_not_asked_for_by_name_is_skipped_aloud(tmp_pat
         "        return {}\n"
     )
     results = tmp_path / "results"
-    for options, names in (((), workloads.DEFAULT), (("--workload=all",), workloads.registry())):
+    for options, names in (
+        ((), workloads.DEFAULT),
+        (("--workload=all",), workloads.get_workload_class_paths()),
+    ):
         done = run("--system=modest:Modest", *options, store=results)
         for name in names:
             why = f"modest makes no promise for {name} with --reads=consistent; it promises nothing at all"

@@ -17,13 +17,13 @@ from splitbrain.impl.gossip import LAN
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.keys import KEYS
-from splitbrain.impl.settings.load import _build_config, assign_node_id, load
+from splitbrain.impl.settings.load import _build_config, assign_node_id, load_agent_config
 
 SECOND_NS = 1_000_000_000
 
 
 def configured(*arguments: str, **environment: str) -> AgentConfig:
-    config, warnings = load(arguments, environment)
+    config, warnings = load_agent_config(arguments, environment)
     assert not warnings
     return config
 
@@ -104,7 +104,7 @@ def test_keys_of_consul_that_are_not_known_here_are_tolerated_with_a_word(tmp_pa
     file.write_text(
         json.dumps({"peering": {"enabled": True}, "segments": None, "disable_update_check": True})
     )
-    config, warnings = load(["-dev", f"-config-file={file}"], {})
+    config, warnings = load_agent_config(["-dev", f"-config-file={file}"], {})
     assert config.dev
     assert warnings == ["peering has no effect: clusters are not peered"]
 
@@ -133,7 +133,7 @@ def test_servers_stop_and_clients_leave_when_they_are_told_to_end() -> None:
 )
 def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
     with pytest.raises(UsageError, match="flag") as caught:
-        load(arguments, {})
+        load_agent_config(arguments, {})
     assert text in str(caught.value)
 
 
@@ -196,7 +196,7 @@ def test_a_broken_configuration_names_the_line_or_the_key(tmp_path: Path, conten
     file = tmp_path / "c.json"
     file.write_text(content)
     with pytest.raises(BrokenConfig) as caught:
-        load(["-dev", f"-config-file={file}"], {})
+        load_agent_config(["-dev", f"-config-file={file}"], {})
     assert text in str(caught.value)
 
 
@@ -226,17 +226,17 @@ def test_a_directory_is_read_without_what_is_no_configuration(tmp_path: Path) ->
     (tmp_path / "a.hcl").write_text('node_name = "a"')
     (tmp_path / "README").write_text("Do not read me.")
     (tmp_path / "old.json").mkdir()
-    config, warnings = load(["-dev", f"-config-file={tmp_path}"], {})
+    config, warnings = load_agent_config(["-dev", f"-config-file={tmp_path}"], {})
     assert config.node_name == "a"
     assert warnings == [f"{tmp_path}/README is skipped: a configuration file must end in .json or .hcl"]
     with pytest.raises(BrokenConfig, match="README: a configuration ends in"):
-        load(["-dev", f"-config-file={tmp_path}/README"], {})
+        load_agent_config(["-dev", f"-config-file={tmp_path}/README"], {})
 
 
 def test_a_broken_hcl_file_is_named_with_its_line(tmp_path: Path) -> None:
     (tmp_path / "c.hcl").write_text("server = true\nports { http = }\n")
     with pytest.raises(BrokenConfig, match=r"c\.hcl, line 2: "):
-        load(["-dev", f"-config-dir={tmp_path}"], {})
+        load_agent_config(["-dev", f"-config-dir={tmp_path}"], {})
 
 
 def test_every_key_either_has_an_effect_or_says_that_it_has_none() -> None:
@@ -247,7 +247,7 @@ def test_every_key_either_has_an_effect_or_says_that_it_has_none() -> None:
 
 def test_old_keys_mean_what_has_taken_their_place(tmp_path: Path) -> None:
     (tmp_path / "c.json").write_text('{"ui": true, "acl_datacenter": "dc1"}')
-    _, warnings = load(["-dev", f"-config-dir={tmp_path}"], {})
+    _, warnings = load_agent_config(["-dev", f"-config-dir={tmp_path}"], {})
     assert f"{tmp_path}/c.json: ui is now called ui_config.enabled" in warnings
     assert "ui_config.enabled has no effect: there is no web interface" in warnings
 
@@ -324,7 +324,7 @@ def test_port_zero_closes_a_client_port() -> None:
     ],
 )
 def test_ordinary_settings_of_consul_are_accepted(piece: str) -> None:
-    config, _ = load(["-dev", f"-hcl={piece}"], {})
+    config, _ = load_agent_config(["-dev", f"-hcl={piece}"], {})
     assert min(config.http_max_conns_per_client, config.rpc_max_conns_per_client) >= 0
     for network in config.http.writers:
         ipaddress.ip_network(network)
@@ -337,5 +337,5 @@ def test_an_address_to_join_may_be_a_template() -> None:
 @pytest.mark.parametrize("piece", ['acl { tokens = "hunter2" }', 'retry_join = "provider=aws key=hunter2"'])
 def test_a_misplaced_secret_is_not_shown(piece: str) -> None:
     with pytest.raises(BrokenConfig) as caught:
-        load(["-dev", f"-hcl={piece}"], {})
+        load_agent_config(["-dev", f"-hcl={piece}"], {})
     assert "hunter2" not in str(caught.value)

@@ -5,7 +5,7 @@ from functools import reduce
 
 import pytest
 
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 from tests.support.addresses import subnet
 from tests.support.processes import Process, await_true
 from tests.support.proconsul_releases import config_flag, send
@@ -74,11 +74,11 @@ def test_a_setting_has_its_effect(tmp_path, flag, key, value, field, expected):
     base = {"server": True, "data_dir": "data", "bind_addr": "127.0.0.1"}
     setting = reduce(lambda inner, name: {name: inner}, reversed(key.split(".")), value)
     file = config_flag(tmp_path, base | setting)
-    loaded = [load([file], {}), load([f"-config-dir={tmp_path}"], {})]
-    loaded.append(load([], {"CONSUL_LOCAL_CONFIG": json.dumps(base | setting)}))
+    loaded = [load_agent_config([file], {}), load_agent_config([f"-config-dir={tmp_path}"], {})]
+    loaded.append(load_agent_config([], {"CONSUL_LOCAL_CONFIG": json.dumps(base | setting)}))
     if flag is not None:
         text = value[0] if isinstance(value, list) else value
-        loaded.append(load([config_flag(tmp_path, base), f"-{flag}={text}"], {}))
+        loaded.append(load_agent_config([config_flag(tmp_path, base), f"-{flag}={text}"], {}))
     for config, _ in loaded:
         assert reduce(getattr, field.split("."), config) == expected
 

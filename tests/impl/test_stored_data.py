@@ -93,7 +93,7 @@ def test_state_version_1_migrates_to_a_state_that_survives_another_snapshot():
     assert again.digest() == migrated.digest()
     for prefix in ("snapshot/", "snapshot/tree/", "snapshot/deleted"):  # the last two have only tombstones
         _, index, pairs = responses_of(FIRST)[f"/v1/kv/{prefix}?recurse"]
-        found_index, found = kv.get_tree(again.store, prefix)
+        found_index, found = kv.get_index_and_pairs_with_prefix(again.store, prefix)
         assert (found_index, len(found)) == (int(index), len(pairs or ()))
 
 
@@ -200,7 +200,7 @@ def test_an_archive_of_a_newer_format_is_refused(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(snapshot_archive, "VERSION", snapshot_archive.VERSION + 1)
         archive = asyncio.run(
-            snapshot_archive.pack(snapshot_archive.ArchiveMetadata(1, 1, 0), [state_of(PREVIOUS)])
+            snapshot_archive.pack_archive(snapshot_archive.ArchiveMetadata(1, 1, 0), [state_of(PREVIOUS)])
         )
     with pytest.raises(snapshot_archive.BrokenArchive, match="use the newer version"):
-        asyncio.run(snapshot_archive.unpack(archive))
+        asyncio.run(snapshot_archive.unpack_archive(archive))

@@ -50,7 +50,7 @@ async def _decode_request_body(exchange: Exchange, kind: type[Kind], what: str) 
     Raises HttpError 400 if the body is invalid. `what` names the body in that error's message.
     """
     try:
-        return body.decode(await exchange.read_body(body.BODY_BYTES_MAX), kind)
+        return body.decode_json(await exchange.read_body(body.BODY_BYTES_MAX), kind)
     except ValueError as error:
         raise HttpError(400, f"{what} decoding failed: {error}") from None
 
@@ -303,7 +303,7 @@ class _AgentTokenBody(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def _set_agent_token(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
-    given = await body.read(exchange, _AgentTokenBody)
+    given = await body.read_json_body(exchange, _AgentTokenBody)
     try:
         await exchange.agent.tokens.set_token(name, given.token)
     except KeyError:

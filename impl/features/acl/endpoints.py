@@ -83,7 +83,7 @@ def add_acl_check_to_route(path: str, route: Route) -> Route:
     if need is None:
         return route
 
-    async def require(exchange: Exchange) -> None:
+    async def require_permission(exchange: Exchange) -> None:
         """Raise PermissionDenied or RequestFailed unless the request's token has the permission."""
         name = "" if need.resource == "operator" else exchange.agent.config.node_name
         (await exchange.resolve_token()).require(need.access, need.resource, name)
@@ -91,31 +91,31 @@ def add_acl_check_to_route(path: str, route: Route) -> Route:
     async def handle_if_authorized(exchange: Exchange) -> Response:
         if not exchange.agent.config.acl.enabled:
             return await route.handler(exchange)
-        await require(exchange)
+        await require_permission(exchange)
         response = await route.handler(exchange)
         if response.stream is None:
             return response
         return response._replace(
-            stream=_stream_while_authorized(lambda: require(exchange), exchange, response.stream)
+            stream=_stream_while_authorized(lambda: require_permission(exchange), exchange, response.stream)
         )
 
     return Route(route.methods, handle_if_authorized)
 
 
 async def _stream_while_authorized(
-    require: Callable[[], Awaitable[None]], exchange: Exchange, stream: AsyncIterator[bytes]
+    require_permission: Callable[[], Awaitable[None]], exchange: Exchange, stream: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield the pieces of a streaming response for as long as the caller is authorized.
 
-    A stream can stay open for days, so `require` is called periodically to check the token again. If it
-    raises, the stream ends with the error message.
+    A stream can stay open for days, so `require_permission` is called periodically to check the token again.
+    If it raises, the stream ends with the error message.
     """
     looked_ns = exchange.agent.now_ns()
     async with contextlib.aclosing(cast(AsyncGenerator[bytes, None], stream)):
         async for piece in stream:
             if exchange.agent.now_ns() - looked_ns >= RECHECK_NS:
                 try:
-                    await require()
+                    await require_permission()
                 except (PermissionDenied, RequestFailed) as error:
                     yield f"{error}\n".encode()
                     return

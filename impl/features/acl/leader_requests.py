@@ -252,7 +252,7 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
             if policy.rules != MANAGEMENT_RULES:
                 raise RequestFailed(f"Changing the Rules for {builtin}")
         try:
-            language.parse(policy.rules)
+            language.parse_policy(policy.rules)
         except language.PolicyError as error:
             raise RequestFailed(str(error)) from None
         return await _propose_command(server, PutPolicy(policy, self.is_new))

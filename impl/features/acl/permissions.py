@@ -38,7 +38,7 @@ from splitbrain.impl.features.acl.visibility import (
     READ,
     WRITE,
     AclContext,
-    is_named_or_template,
+    is_named_query_or_template,
 )
 from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.query import rows as prepared
@@ -177,7 +177,9 @@ def _authorize_check_write(
 
 def _authorize_register(request: catalog.Register, context: AclContext) -> None:
     old = context.store[catalog.NODES].get(request.node.name.lower())
-    if old is None or not (request.skip_node_update or catalog.is_same_row(old, request.node)):
+    if old is None or not (
+        request.skip_node_update or catalog.is_equal_ignoring_raft_indexes(old, request.node)
+    ):
         _authorize_node_write(request.node, context)
     for service in request.services:
         _validate_row_belongs_to_node(service, request.node)
@@ -223,15 +225,15 @@ def _authorize_session_write(request: sessions.Destroy | sessions.Renew, context
         context.authority.require(WRITE, "session", session.node)
 
 
-def _authorize_prepared_query_put(request: prepared.Put, context: AclContext) -> None:
-    if is_named_or_template(request.query):
+def _authorize_prepared_query_put(request: prepared.PutPreparedQuery, context: AclContext) -> None:
+    if is_named_query_or_template(request.query):
         context.authority.require(WRITE, "query", request.query.name)
     _authorize_existing_query_write(request.query.id, context)
 
 
 def _authorize_existing_query_write(id_: str, context: AclContext) -> None:
     old = context.store[prepared.QUERIES].get(id_)
-    if old is not None and is_named_or_template(old):
+    if old is not None and is_named_query_or_template(old):
         context.authority.require(WRITE, "query", old.name)
 
 
@@ -305,8 +307,10 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     sessions.Destroy: _authorize_session_write,
     sessions.Renew: _authorize_session_write,
     sessions.EndLockDelays: _deny_leader_only_command,
-    prepared.Put: _authorize_prepared_query_put,
-    prepared.Remove: lambda request, context: _authorize_existing_query_write(request.id, context),
+    prepared.PutPreparedQuery: _authorize_prepared_query_put,
+    prepared.RemovePreparedQuery: lambda request, context: _authorize_existing_query_write(
+        request.id, context
+    ),
     events.FireEvent: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
     mesh.PutRootCertificate: _deny_leader_only_command,
     cluster.AssignClusterId: _deny_leader_only_command,
@@ -326,7 +330,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
             snapshot.CheckRestoreIsAllowed,
             snapshot.StageRestorePart,
             snapshot.DiscardRestoreParts,
-            snapshot.Restore,
+            snapshot.RestoreSnapshot,
         ),
         _WRITES_ACL,
     ),

@@ -25,7 +25,7 @@ from splitbrain.impl.features.catalog.queries import (
     ListMeshEndpoints,
     ListNodes,
     ListServices,
-    NodeContents,
+    NodeWithServicesAndChecks,
 )
 from splitbrain.impl.features.cluster import GetClusterSettings as GetAutopilot
 from splitbrain.impl.features.query import rows as prepared
@@ -58,13 +58,13 @@ Filtered = tuple[Any, bool]
 """A filtered result, and whether anything was removed from it."""
 
 
-def _filter_rows(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[Row], bool]:
-    left = [row for row in rows if may(row)]
+def _filter_rows(rows: Sequence[Row], is_visible: Callable[[Row], bool]) -> tuple[list[Row], bool]:
+    left = [row for row in rows if is_visible(row)]
     return left, len(left) < len(rows)
 
 
 def _make_single_result_filter(
-    may: Callable[[Authorizer, Any], bool],
+    can_read: Callable[[Authorizer, Any], bool],
 ) -> Callable[[Any, AclContext], Filtered]:
     """Return an ACL filter for a query whose result is a single item.
 
@@ -72,15 +72,15 @@ def _make_single_result_filter(
     """
 
     def filter_result(result: Any, context: AclContext) -> Filtered:
-        hidden = result is not None and not may(context.authority, result)
+        hidden = result is not None and not can_read(context.authority, result)
         return (None if hidden else result), hidden
 
     return filter_result
 
 
-def _make_list_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+def _make_list_filter(can_read: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     def filter_result(result: Any, context: AclContext) -> Filtered:
-        left, filtered = _filter_rows(result, lambda row: may(context.authority, row))
+        left, filtered = _filter_rows(result, lambda row: can_read(context.authority, row))
         return (tuple(left) if isinstance(result, tuple) else left), filtered
 
     return filter_result
@@ -124,7 +124,7 @@ def _filter_services(result: Mapping[str, list[str]], context: AclContext) -> Fi
     return left, len(left) < len(result)
 
 
-def _filter_node_services(result: NodeContents | None, context: AclContext) -> Filtered:
+def _filter_node_services(result: NodeWithServicesAndChecks | None, context: AclContext) -> Filtered:
     if result is None:
         return None, False
     if not _can_read_node(context.authority, result.node):
@@ -137,7 +137,9 @@ def _filter_node_services(result: NodeContents | None, context: AclContext) -> F
     checks, fewer_checks = _filter_rows(
         result.checks, lambda check: _can_read_check(context.authority, check)
     )
-    return NodeContents(result.node, tuple(services), tuple(checks)), fewer_services or fewer_checks
+    return NodeWithServicesAndChecks(
+        result.node, tuple(services), tuple(checks)
+    ), fewer_services or fewer_checks
 
 
 def _filter_address_owner(result: AddressOwner | None, context: AclContext) -> Filtered:
@@ -175,12 +177,12 @@ def _can_read_txn_row(authority: Authorizer, row: txn.CatalogResult) -> bool:
 # --- Prepared queries
 
 
-def is_named_or_template(one: PreparedQuery) -> bool:
+def is_named_query_or_template(query: PreparedQuery) -> bool:
     """Return whether a prepared query has a name or is a template.
 
     ACL rules apply only to such queries. Any other query is available to every caller that knows its id.
     """
-    return bool(one.name or one.template.type)
+    return bool(query.name or query.template.type)
 
 
 def _redact_prepared_query_token(one: PreparedQuery, context: AclContext) -> PreparedQuery:
@@ -192,7 +194,7 @@ def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) ->
     if result is None:
         return None, False
     manages = context.authority.is_allowed(WRITE, "acl")
-    if is_named_or_template(result) and not (
+    if is_named_query_or_template(result) and not (
         manages or context.authority.is_allowed(READ, "query", result.name)
     ):
         raise PermissionDenied("Permission denied")
@@ -202,7 +204,7 @@ def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) ->
 def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContext) -> Filtered:
     if context.authority.is_allowed(WRITE, "acl"):
         return result, False
-    named = [one for one in result if is_named_or_template(one)]
+    named = [one for one in result if is_named_query_or_template(one)]
     left, filtered = _filter_rows(named, lambda one: context.authority.is_allowed(READ, "query", one.name))
     return [_redact_prepared_query_token(one, context) for one in left], filtered
 
@@ -241,7 +243,7 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     ListServices: _filter_services,
     catalog.ListInstances: _make_list_filter(_can_read_instance),
     ListMeshEndpoints: _make_list_filter(_can_read_instance),
-    catalog.GetNodeContents: _filter_node_services,
+    catalog.GetNodeWithServicesAndChecks: _filter_node_services,
     catalog.FindAddressOwner: _filter_address_owner,
     health.ListChecksInState: _make_list_filter(_can_read_check),
     coordinate.GetCoordinate: _return_unfiltered,
@@ -249,8 +251,8 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     near.GetDistances: _return_unfiltered,
     sessions.Get: _make_single_result_filter(_can_read_session),
     sessions.List: _make_list_filter(_can_read_session),
-    prepared.Get: _filter_prepared_query,
-    prepared.List: _filter_prepared_queries,
+    prepared.GetPreparedQuery: _filter_prepared_query,
+    prepared.ListPreparedQueries: _filter_prepared_queries,
     ResolvePreparedQuery: _filter_prepared_query,
     GetAutopilot: _return_unfiltered,
     acl.ResolveToken: _return_unfiltered,
@@ -271,7 +273,7 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
 
 
 def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, list[str], bool]:
-    index, pairs = kv.get_tree(context.store, asked.prefix)
+    index, pairs = kv.get_index_and_pairs_with_prefix(context.store, asked.prefix)
     left, filtered = _filter_rows(pairs, lambda pair: _can_read_kv_pair(context.authority, pair))
     return (
         index,

@@ -36,7 +36,7 @@ from splitbrain.impl.features.catalog.changes import (
 from splitbrain.impl.features.catalog.members import SERVERS, make_agent_node, sync_catalog_with_gossip
 from splitbrain.impl.features.catalog.queries import (
     FindAddressOwner,
-    GetNodeContents,
+    GetNodeWithServicesAndChecks,
     ListInstances,
     ListMeshEndpoints,
     ListNodes,
@@ -73,8 +73,8 @@ from splitbrain.impl.features.catalog.rows import (
     get_check,
     get_last_change_index,
     get_service,
+    is_equal_ignoring_raft_indexes,
     is_nested_too_deeply,
-    is_same_row,
 )
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.records import CRITICAL, PASSING, WARNING, Check, Service
@@ -100,7 +100,7 @@ __all__ = [
     "CheckBody",
     "Deregister",
     "FindAddressOwner",
-    "GetNodeContents",
+    "GetNodeWithServicesAndChecks",
     "InvalidChange",
     "ListInstances",
     "ListMeshEndpoints",
@@ -117,8 +117,8 @@ __all__ = [
     "get_check",
     "get_last_change_index",
     "get_service",
+    "is_equal_ignoring_raft_indexes",
     "is_nested_too_deeply",
-    "is_same_row",
     "make_agent_node",
     "make_caching_instance_encoder",
     "node_to_json",
@@ -135,7 +135,14 @@ __all__ = [
 
 FEATURE = Feature(
     tables=(NODES, NODE_IDS, SERVICES, SERVICE_IDS, CHECKS, CHECK_IDS, VERSIONS),
-    queries=(ListNodes, ListServices, ListInstances, ListMeshEndpoints, GetNodeContents, FindAddressOwner),
+    queries=(
+        ListNodes,
+        ListServices,
+        ListInstances,
+        ListMeshEndpoints,
+        GetNodeWithServicesAndChecks,
+        FindAddressOwner,
+    ),
     commands=(Register, Deregister),
     routes={**request_bodies.ROUTES, **responses.ROUTES},
     duties=(sync_catalog_with_gossip,),

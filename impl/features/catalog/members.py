@@ -14,7 +14,7 @@ from splitbrain.impl.features.catalog.rows import (
     Node,
     get_check,
     get_service,
-    is_same_row,
+    is_equal_ignoring_raft_indexes,
 )
 from splitbrain.impl.features.feature import BATCH_SIZE, LeaderContext, apply_commands_in_batches
 from splitbrain.impl.features.server_tags import parse_server_tags
@@ -152,8 +152,12 @@ def _make_member_registration(node: Node | None, member: Member) -> Register:
 def _is_already_in_catalog(store: Store, change: Register) -> bool:
     """Return whether the catalog already has everything in `change`."""
     node = store[NODES].get(change.node.name.lower())
-    if node is None or (not change.skip_node_update and not is_same_row(node, change.node)):
+    if node is None or (
+        not change.skip_node_update and not is_equal_ignoring_raft_indexes(node, change.node)
+    ):
         return False
-    return all(is_same_row(get_service(store, one.node, one.id), one) for one in change.services) and all(
-        is_same_row(get_check(store, one.node, one.id), one) for one in change.checks
+    return all(
+        is_equal_ignoring_raft_indexes(get_service(store, one.node, one.id), one) for one in change.services
+    ) and all(
+        is_equal_ignoring_raft_indexes(get_check(store, one.node, one.id), one) for one in change.checks
     )

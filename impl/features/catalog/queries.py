@@ -38,7 +38,7 @@ class ServiceInstance(msgspec.Struct, frozen=True, dict=True):
         return {}
 
 
-class NodeContents(msgspec.Struct, frozen=True):
+class NodeWithServicesAndChecks(msgspec.Struct, frozen=True):
     """A node with all its services and checks."""
 
     node: Node
@@ -127,16 +127,18 @@ def _get_field_ignoring_case(given: Mapping[str, Any], name: str) -> Any:
     return next((value for key, value in given.items() if key.lower().replace("_", "") == name), None)
 
 
-class GetNodeContents(Query[NodeContents | None], frozen=True, tag="Catalog.NodeServices"):
+class GetNodeWithServicesAndChecks(
+    Query[NodeWithServicesAndChecks | None], frozen=True, tag="Catalog.NodeServices"
+):
     name: str
 
-    def execute(self, store: Store) -> tuple[int, NodeContents | None]:
+    def execute(self, store: Store) -> tuple[int, NodeWithServicesAndChecks | None]:
         index = get_last_change_index(store, f"node/{self.name.lower()}")
         node = store[NODES].get(self.name.lower())
         if node is None:
             return index, None
         on_it = tuple(list_node_services(store, self.name))
-        return index, NodeContents(node, on_it, tuple(list_node_checks(store, self.name)))
+        return index, NodeWithServicesAndChecks(node, on_it, tuple(list_node_checks(store, self.name)))
 
 
 class AddressOwner(msgspec.Struct, frozen=True):

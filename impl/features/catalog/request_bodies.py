@@ -199,7 +199,7 @@ def _is_uuid(text: str) -> bool:
 
 
 async def _handle_register(exchange: Exchange) -> Response:
-    given = await body.read(exchange, RegistrationBody)
+    given = await body.read_json_body(exchange, RegistrationBody)
     try:
         failure = await exchange.apply(given.to_command(), given.datacenter)
     except InvalidChange as error:
@@ -210,7 +210,7 @@ async def _handle_register(exchange: Exchange) -> Response:
 
 
 async def _handle_deregister(exchange: Exchange) -> Response:
-    given = await body.read(exchange, DeregistrationBody)
+    given = await body.read_json_body(exchange, DeregistrationBody)
     if not given.node:
         raise RequestFailed("Must provide node")
     command = Deregister(given.node, given.service_id, given.check_id)

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.features.catalog.queries import (
-    GetNodeContents,
+    GetNodeWithServicesAndChecks,
     ListInstances,
     ListMeshEndpoints,
     ListNodes,
@@ -186,7 +186,7 @@ async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Service
 
 
 async def _get_node(exchange: Exchange) -> Response:
-    reply = await exchange.request(GetNodeContents(parse_name_from_path(exchange, "node")))
+    reply = await exchange.request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
         return exchange.respond_with_json(None, *make_query_headers(reply))
@@ -199,7 +199,7 @@ async def _get_node(exchange: Exchange) -> Response:
 
 
 async def _list_node_services(exchange: Exchange) -> Response:
-    reply = await exchange.request(GetNodeContents(parse_name_from_path(exchange, "node")))
+    reply = await exchange.request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
         return exchange.respond_with_json({"Node": None, "Services": None}, *make_query_headers(reply))

@@ -126,7 +126,7 @@ def get_check(store: Store, node: str, id_: str) -> Check | None:
     )
 
 
-def is_same_row(old: Any, new: Any) -> bool:
+def is_equal_ignoring_raft_indexes(old: Any, new: Any) -> bool:
     """Return whether `old` exists and equals `new`, ignoring their Raft indexes."""
     return old is not None and _clear_raft_indexes(old) == _clear_raft_indexes(new)
 

@@ -12,11 +12,25 @@ from splitbrain.impl.features.query.execution import (
     ExecuteRemoteQuery,
     ResolvePreparedQuery,
 )
-from splitbrain.impl.features.query.rows import KEYS, QUERIES, Get, List, Put, Remove
+from splitbrain.impl.features.query.rows import (
+    KEYS,
+    QUERIES,
+    GetPreparedQuery,
+    ListPreparedQueries,
+    PutPreparedQuery,
+    RemovePreparedQuery,
+)
 
 FEATURE = Feature(
     tables=(QUERIES, KEYS),
-    queries=(Get, List, ResolvePreparedQuery, ExecuteLocalQuery, ExecuteRemoteQuery, ExecutePreparedQuery),
-    commands=(Put, Remove),
+    queries=(
+        GetPreparedQuery,
+        ListPreparedQueries,
+        ResolvePreparedQuery,
+        ExecuteLocalQuery,
+        ExecuteRemoteQuery,
+        ExecutePreparedQuery,
+    ),
+    commands=(PutPreparedQuery, RemovePreparedQuery),
     routes=ROUTES,
 )

@@ -15,7 +15,14 @@ from splitbrain.impl.features.query.execution import (
     ExecutionResult,
     ResolvePreparedQuery,
 )
-from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, find_validation_error
+from splitbrain.impl.features.query.rows import (
+    GetPreparedQuery,
+    ListPreparedQueries,
+    PreparedQuery,
+    PutPreparedQuery,
+    RemovePreparedQuery,
+    find_validation_error,
+)
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
@@ -27,9 +34,9 @@ NOT_FOUND = "Query not found"
 
 async def _list_or_create_queries(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        reply = await exchange.request(List())
+        reply = await exchange.request(ListPreparedQueries())
         return await exchange.respond_with_list(reply.result, lambda query: query, *make_query_headers(reply))
-    query = await body.read(exchange, PreparedQuery)
+    query = await body.read_json_body(exchange, PreparedQuery)
     if query.id:
         raise RequestFailed("ID must be empty when creating a new prepared query")
     query = msgspec.structs.replace(query, id=exchange.agent.generate_uuid())
@@ -38,7 +45,7 @@ async def _list_or_create_queries(exchange: Exchange) -> Response:
 
 
 async def _store_query(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
-    failure = find_validation_error(query) or await exchange.apply(Put(query, is_new))
+    failure = find_validation_error(query) or await exchange.apply(PutPreparedQuery(query, is_new))
     if failure:
         raise RequestFailed(failure)
 
@@ -53,14 +60,14 @@ async def _handle_query_request(exchange: Exchange) -> Response:
     if len(id_) != 36:  # probably a name instead of an id
         raise RequestFailed("failed prepared query lookup: index error: UUID must be 36 characters")
     if exchange.method == "GET":
-        reply = await exchange.request(Get(id_))
+        reply = await exchange.request(GetPreparedQuery(id_))
         if reply.result is None:
             raise HttpError(404, NOT_FOUND)
         return exchange.respond_with_json([reply.result], *make_query_headers(reply))
     if exchange.method == "PUT":
-        query = await body.read(exchange, PreparedQuery, optional=True)
+        query = await body.read_json_body(exchange, PreparedQuery, optional=True)
         await _store_query(exchange, msgspec.structs.replace(query, id=id_), is_new=False)
-    elif failure := await exchange.apply(Remove(id_)):
+    elif failure := await exchange.apply(RemovePreparedQuery(id_)):
         raise RequestFailed(failure)
     return Response(200)
 

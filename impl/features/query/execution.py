@@ -21,7 +21,7 @@ import msgspec
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import ServiceInstance
 from splitbrain.impl.features.near import compute_distances_from
-from splitbrain.impl.features.query.rows import PreparedQuery, ServiceQuery, resolve
+from splitbrain.impl.features.query.rows import PreparedQuery, ServiceQuery, find_query_by_id_or_name
 from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Query, Store
 
@@ -67,7 +67,7 @@ class ResolvePreparedQuery(Query[PreparedQuery | None], frozen=True, tag="Prepar
 
     def execute(self, store: Store) -> tuple[int, PreparedQuery | None]:
         try:
-            return 0, resolve(store, self.name)
+            return 0, find_query_by_id_or_name(store, self.name)
         except ValueError as error:
             raise RequestFailed(str(error)) from None
 

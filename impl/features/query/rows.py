@@ -87,7 +87,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
         """
         if not self.template.type:
             return self
-        service = templates.render(self.template, self.name, name, self.service)
+        service = templates.expand_template(self.template, self.name, name, self.service)
         return msgspec.structs.replace(self, service=service)
 
 
@@ -110,7 +110,7 @@ def list_secondary_index_keys(query: PreparedQuery) -> list[str]:
     return [*keys, *([f"session/{query.session}/{query.id}"] if query.session else [])]
 
 
-def resolve(store: Store, name: str) -> PreparedQuery | None:
+def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
     """Return the query with this id or name, or else the rendered template with the longest matching prefix.
 
     Raises ValueError if a template is requested by id or cannot be rendered.
@@ -182,7 +182,7 @@ def _find_ttl_error(ttl: str) -> str:
     return f"DNS TTL '{ttl_ns}', must be >=0" if ttl_ns < 0 else ""
 
 
-class Put(Command[str], frozen=True, tag="put-query"):
+class PutPreparedQuery(Command[str], frozen=True, tag="put-query"):
     """A command that creates or updates a prepared query. Returns Consul's error message, or ""."""
 
     query: PreparedQuery
@@ -233,7 +233,7 @@ def _remove_query(store: Store, index: int, query: PreparedQuery) -> None:
         store[KEYS].remove(index, key)
 
 
-class Remove(Command[str], frozen=True, tag="remove-query"):
+class RemovePreparedQuery(Command[str], frozen=True, tag="remove-query"):
     """A command that deletes a prepared query. Returns Consul's error message, or ""."""
 
     id: str
@@ -257,13 +257,13 @@ def _remove_session_queries(store: Store, index: int, session: Session) -> list[
 sessions.INVALIDATED_HOOKS.append(_remove_session_queries)
 
 
-class Get(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):
+class GetPreparedQuery(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):
     id: str
 
     def execute(self, store: Store) -> tuple[int, PreparedQuery | None]:
         return store[QUERIES].index, store[QUERIES].get(self.id)
 
 
-class List(Query[list[PreparedQuery]], frozen=True, tag="PreparedQuery.List"):
+class ListPreparedQueries(Query[list[PreparedQuery]], frozen=True, tag="PreparedQuery.List"):
     def execute(self, store: Store) -> tuple[int, list[PreparedQuery]]:
         return store[QUERIES].index, store[QUERIES].list_rows_with_prefix("")

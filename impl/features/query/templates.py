@@ -33,7 +33,7 @@ class Template(msgspec.Struct, frozen=True, rename="pascal"):
     remove_empty_tags: bool = False
 
 
-def render(template: Template, prefix: str, name: str, service: Filled) -> Filled:
+def expand_template(template: Template, prefix: str, name: str, service: Filled) -> Filled:
     """Return `service` with placeholders such as `${name.full}` filled in from the queried `name`.
 
     `prefix` is the template's own name, which is a prefix of `name`. Raises ValueError if the template is

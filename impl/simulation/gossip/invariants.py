@@ -168,12 +168,12 @@ class GossipInvariants:
         if known is not suspicion:  # The timeout depends on the pool size when the suspicion began.
             members = len(core._table)
             self._suspicions[core.name, name] = suspicion, members
-        shortest = formulas.suspicion_timeout_min_ns(
+        shortest = formulas.compute_suspicion_timeout_min_ns(
             config.suspicion_multiplier, members, config.probe_interval_ns
         )
         longest = config.suspicion_max_timeout_multiplier * shortest
-        expected = formulas.expected_confirmations(config.suspicion_multiplier, members)
-        allowed = node.changed_ns + formulas.suspicion_timeout_ns(
+        expected = formulas.compute_expected_confirmations(config.suspicion_multiplier, members)
+        allowed = node.changed_ns + formulas.compute_suspicion_timeout_ns(
             suspicion.confirmations, expected, shortest, longest
         )
         if pending.timer.due_ns > max(allowed, core.now_ns):

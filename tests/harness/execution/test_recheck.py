@@ -144,7 +144,7 @@ def configuration(value):
 def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_given(fields) -> None:
     compared = 0
     for system in registry.SYSTEMS:
-        for workload in workloads.registry():
+        for workload in workloads.get_workload_class_paths():
             plan = SweepPlan(
                 workloads=(workload,), system=system, nemesis="kill,pause", moment="election", **fields
             )

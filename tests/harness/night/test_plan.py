@@ -48,7 +48,9 @@ def test_the_built_in_plan_is_everything_and_options_hold_for_all_of_it() -> Non
     made = plan.read(None, ["--world=memory", "--system=memory"], seed=7)
     there = {(entry.workload, entry.nemesis) for entry in made.entries}
     assert there == {
-        (workload, nemesis) for workload in workloads.registry() for nemesis in (*NIGHTLY, "swarm")
+        (workload, nemesis)
+        for workload in workloads.get_workload_class_paths()
+        for nemesis in (*NIGHTLY, "swarm")
     }
     assert {(entry.world, entry.system) for entry in made.entries} == {("memory", "memory")}
 

@@ -19,7 +19,7 @@ from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.impl.features.kv import Set
-from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, pack
+from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, pack_archive
 from splitbrain.impl.state import encode_command
 from splitbrain.workloads.register import Register, RegisterGenerator, _ActiveKey
 from tests.support import states
@@ -41,7 +41,7 @@ class _Restoring(ConsulKV):
     async def write(self, key: str, value: Any) -> None:
         machine = states.empty()
         machine.apply(1, encode_command(Set(key, msgspec.json.encode(value))))
-        archive = await pack(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks())
+        archive = await pack_archive(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks())
         answer = await self._client.request("PUT", "/v1/snapshot", archive)
         if "nothing is restored" in answer.text():
             raise Refused(answer.text())

@@ -20,7 +20,7 @@ from splitbrain.harness.worlds.attempts import (
 from splitbrain.harness.worlds.sim.ledger import INVARIANT, WriteTracker
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.events import FireEvent
-from splitbrain.impl.simulation.watch import Watch
+from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
 FOUND = f"invalid: {INVARIANT}"
 QUIET = {"nodes": 2, "servers": 1, "time_limit": 3.0, "rate": 30.0}
@@ -133,7 +133,7 @@ def test_a_refusal_in_the_log_is_no_effect_and_the_check_changes_no_run(play, mo
     checked = play(workload, "none", 1, **QUIET)
     assert checked.failure is None
     assert any(refusal in (op.error or "") for op in checked.history.ops)
-    monkeypatch.setattr(Watch, "report_to", lambda self, ledger: None)
+    monkeypatch.setattr(ClusterInvariantChecker, "report_to", lambda self, ledger: None)
     assert list(play(workload, "none", 1, **QUIET).history.ops) == list(checked.history.ops)
 
 

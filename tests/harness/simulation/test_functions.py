@@ -30,7 +30,7 @@ def test_a_custom_workload_may_have_any_operation(tmp_path):
 
 
 def test_the_table_has_every_workload_and_every_function_in_its_source():
-    assert FUNCTIONS.keys() == workloads.registry().keys()
+    assert FUNCTIONS.keys() == workloads.get_workload_class_paths().keys()
     by_module = defaultdict(set)
     for name, functions in FUNCTIONS.items():
         assert find_workload(name).make_probe_operation().f in functions

@@ -38,7 +38,9 @@ LONG = (
 )
 """Workloads that take long, or resemble others, and that tests/workloads runs, too."""
 PROMISED = Proconsul().promises(Options(nodes=("n1", "n2", "n3", "n4", "n5"), servers=5))
-WORKLOADS = tuple(name for name in workloads.registry() if name in PROMISED and name not in LONG)
+WORKLOADS = tuple(
+    name for name in workloads.get_workload_class_paths() if name in PROMISED and name not in LONG
+)
 
 BY_DAY = (144, 502)
 """They meet every fault, and find nine of the eleven bugs of `tests/support/mutants` that were tried with

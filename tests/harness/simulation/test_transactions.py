@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from splitbrain.checkers.transactions import Transactions
-from splitbrain.impl.simulation.watch import Watch
+from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 from tests.support.mutants.catalogue import MUTANTS
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def test_a_bug_of_transactions_is_found_as_the_anomaly_that_it_makes(
     play: Play, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     # Otherwise the run stops at the first partial transaction.
-    monkeypatch.setattr(Watch, "report_to", lambda self, ledger: None)
+    monkeypatch.setattr(ClusterInvariantChecker, "report_to", lambda self, ledger: None)
     mutant = next(one for one in MUTANTS if one.name == name)
     unnamed = set(NAMED[name])
     for seed in SEEDS:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.impl.acl.authority import Authorizer, PermissionDenied
-from splitbrain.impl.acl.policy import Access, PolicyError, Rule, parse
+from splitbrain.impl.acl.policy import Access, PolicyError, Rule, parse_policy
 
 NAMES = st.text("ab/", max_size=3)
 LEVELS = st.sampled_from([Access.DENY, Access.READ, Access.WRITE])
@@ -20,7 +20,7 @@ KEY_RULES = st.lists(
 
 
 def authority(*policies: str, default_allows: bool = False) -> Authorizer:
-    rules = [rule for policy in policies for rule in parse(policy)]
+    rules = [rule for policy in policies for rule in parse_policy(policy)]
     return Authorizer(rules, default_allows, "6a1253d2-1785-24fd-91c2-f8e78c745511")
 
 
@@ -70,8 +70,8 @@ def test_what_is_denied_is_denied_in_capitals_too(denied: str, asked: str) -> No
 
 def test_policies_are_read_in_hcl_and_in_json() -> None:
     rules = (Rule("key", "app/", True, Access.LIST), Rule("operator", "", False, Access.READ))
-    assert parse('operator = "read"\nkey_prefix "app/" { policy = "list" }') == rules
-    assert parse('{"operator": "read", "key_prefix": {"app/": {"policy": "list"}}}') == rules
+    assert parse_policy('operator = "read"\nkey_prefix "app/" { policy = "list" }') == rules
+    assert parse_policy('{"operator": "read", "key_prefix": {"app/": {"policy": "list"}}}') == rules
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_policies_are_read_in_hcl_and_in_json() -> None:
 )
 def test_a_wrong_policy_is_refused_in_consuls_words(text: str, error: str) -> None:
     with pytest.raises(PolicyError) as raised:
-        parse(text)
+        parse_policy(text)
     assert str(raised.value) == error
 
 

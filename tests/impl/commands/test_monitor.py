@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from splitbrain.impl.telemetry.monitor import LINES_MAX, subscribe
+from splitbrain.impl.telemetry.monitor import LINES_MAX, subscribe_to_logs
 
 
 class Shown(logging.Handler):
@@ -37,7 +37,10 @@ def test_followers_do_not_change_what_others_see(shown: Shown) -> None:
     log = logging.getLogger("agent.test")
 
     async def follow() -> None:
-        with subscribe(logging.DEBUG, as_json=False) as curious, subscribe(logging.WARNING, False) as calm:
+        with (
+            subscribe_to_logs(logging.DEBUG, as_json=False) as curious,
+            subscribe_to_logs(logging.WARNING, False) as calm,
+        ):
             log.debug("detail")
             log.warning("trouble")
             assert await curious.wait_for_lines() == "detail\ntrouble\n"
@@ -53,7 +56,7 @@ def test_followers_do_not_change_what_others_see(shown: Shown) -> None:
 
 def test_who_reads_too_slowly_is_told_how_much_he_has_missed(shown: Shown) -> None:
     async def follow() -> None:
-        with subscribe(logging.INFO, as_json=False) as follower:
+        with subscribe_to_logs(logging.INFO, as_json=False) as follower:
             for number in range(LINES_MAX + 3):
                 logging.getLogger("agent.test").info("%d", number)
             lines = (await follower.wait_for_lines()).splitlines()

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.config import BrokenConfig
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 from tests.support.certificates import Authority
 
 TOKEN = "a-secret-token"
@@ -170,7 +170,7 @@ def test_a_command_shows_why_a_large_body_is_refused(typed: Any, tmp_path: Path)
 )
 def test_a_wrong_watch_is_refused(watch: str, error: str) -> None:
     with pytest.raises(BrokenConfig, match=f"watches, number 1: .*{error}"):
-        load(["-dev", f"-hcl=watches = [{{ {watch} }}]"], {})
+        load_agent_config(["-dev", f"-hcl=watches = [{{ {watch} }}]"], {})
 
 
 def test_a_watch_without_a_token_starts_over_with_a_new_default_token(configure: Any, tmp_path: Path) -> None:

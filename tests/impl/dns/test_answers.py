@@ -17,14 +17,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.impl.config import DnsConfig
-from splitbrain.impl.dns.answers import INSTANCES_MAX, respond
+from splitbrain.impl.dns.answers import INSTANCES_MAX, answer_dns_query
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
 from splitbrain.impl.features.coordinate import WriteCoordinates
-from splitbrain.impl.features.query.rows import DnsOptions, PreparedQuery, Put, ServiceQuery
+from splitbrain.impl.features.query.rows import DnsOptions, PreparedQuery, PutPreparedQuery, ServiceQuery
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import DEFAULT
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 from tests.impl.http.conftest import FakeAgent
 
 
@@ -50,7 +50,9 @@ class Resolver:
 
     def ask(self, name: str, kind: str = "A", *, stream: bool = False, edns: int | None = None) -> Any:
         query = dns.message.make_query(name, kind, payload=edns)
-        answer = respond(self.agent, random.Random(1), query.to_wire(), client="10.1.0.2", stream=stream)
+        answer = answer_dns_query(
+            self.agent, random.Random(1), query.to_wire(), client="10.1.0.2", stream=stream
+        )
         wire = asyncio.run(answer)
         assert wire is not None
         response = dns.message.from_wire(wire)
@@ -178,7 +180,7 @@ def test_the_tc_flag_is_always_set_when_no_answer_fits(resolver: Resolver) -> No
 @pytest.mark.parametrize("enabled", [False, True])
 def test_enable_truncate_is_read_without_a_warning(enabled: bool) -> None:
     setting = f"dns_config {{ enable_truncate = {str(enabled).lower()} }}"
-    config, warnings = load(["-dev", "-hcl", setting])
+    config, warnings = load_agent_config(["-dev", "-hcl", setting])
     assert config.dns.enable_truncate == enabled
     assert not [warning for warning in warnings if "enable_truncate" in warning]
 
@@ -225,7 +227,9 @@ QUERY = dns.message.make_query("web.service.consul", "SRV").to_wire()
     )
 )
 def test_whatever_comes_is_answered_or_dropped(message: bytes) -> None:
-    answer = asyncio.run(respond(Resolver().agent, random.Random(1), message, client="", stream=False))
+    answer = asyncio.run(
+        answer_dns_query(Resolver().agent, random.Random(1), message, client="", stream=False)
+    )
     if answer is None:
         assert len(message) < 12 or message[2] & 0x80
     else:
@@ -236,7 +240,9 @@ def test_whatever_comes_is_answered_or_dropped(message: bytes) -> None:
 def test_a_client_cannot_change_anything() -> None:
     update = dns.update.UpdateMessage("consul")
     update.add("web.service", 300, "A", "10.1.0.9")
-    wire = asyncio.run(respond(Resolver().agent, random.Random(1), update.to_wire(), client="", stream=False))
+    wire = asyncio.run(
+        answer_dns_query(Resolver().agent, random.Random(1), update.to_wire(), client="", stream=False)
+    )
     assert wire is not None
     assert dns.message.from_wire(wire).rcode() == dns.rcode.NOTIMP
 
@@ -261,7 +267,9 @@ def test_one_record_that_dns_cannot_have_leaves_the_others(resolver: Resolver) -
 def test_thirty_questions_are_a_mistake(resolver: Resolver) -> None:
     query = dns.message.make_query("web.service.consul", "A")
     query.question *= 30
-    wire = asyncio.run(respond(resolver.agent, random.Random(1), query.to_wire(), client="", stream=False))
+    wire = asyncio.run(
+        answer_dns_query(resolver.agent, random.Random(1), query.to_wire(), client="", stream=False)
+    )
     assert wire is not None
     assert dns.message.from_wire(wire).rcode() == dns.rcode.FORMERR
 
@@ -275,7 +283,7 @@ def test_a_prepared_query_has_a_name_and_the_nearest_first(resolver: Resolver) -
     for name, ttl in (("geo.web", "7s"), ("near", ""), ("ever", "999999h")):
         wanted = ServiceQuery("web", near="_ip" if name == "near" else "")
         query = PreparedQuery(f"id of {name}", name, service=wanted, dns=DnsOptions(ttl))
-        assert asyncio.run(resolver.agent.request(Put(query, is_new=True), DEFAULT)).result == ""
+        assert asyncio.run(resolver.agent.request(PutPreparedQuery(query, is_new=True), DEFAULT)).result == ""
     places = tuple(NodeCoordinate(f"db{n}", Coordinate((x,))) for n, x in ((1, 0.9), (2, 0.1), (3, 0.2)))
     asyncio.run(resolver.agent.request(WriteCoordinates(places), DEFAULT))
     assert resolver.told("geo.web.query.consul") == ["10.1.0.1", "10.1.0.3", "10.9.0.2"]

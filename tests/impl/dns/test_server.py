@@ -14,7 +14,7 @@ import dns.message
 import pytest
 
 from splitbrain.impl.config import DNS_PORT, DnsConfig
-from splitbrain.impl.dns.server import serve
+from splitbrain.impl.dns.server import start_dns_server
 from splitbrain.impl.real_ports import SystemNetwork
 from tests.impl.http.conftest import FakeAgent
 
@@ -33,12 +33,12 @@ PORTS: Any = SimpleNamespace(network=SystemNetwork(), random=random.Random(1))
 
 def test_a_second_agent_on_a_machine_does_without_and_says_so(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
-        with contextlib.closing(await serve(agent(), PORTS)):
-            (await serve(agent(), PORTS)).close()
+        with contextlib.closing(await start_dns_server(agent(), PORTS)):
+            (await start_dns_server(agent(), PORTS)).close()
             assert f"no DNS: cannot listen on {HOST}:{DNS_PORT}" in caplog.text
             with pytest.raises(OSError, match=str(DNS_PORT)):
-                await serve(agent(DNS_PORT), PORTS)
-            (await serve(agent(-1), PORTS)).close()
+                await start_dns_server(agent(DNS_PORT), PORTS)
+            (await start_dns_server(agent(-1), PORTS)).close()
 
     asyncio.run(scenario())
 
@@ -47,7 +47,7 @@ def test_a_stream_takes_one_question_after_the_other_and_no_silence(monkeypatch:
     monkeypatch.setattr("splitbrain.impl.dns.server.IDLE_SECONDS", 0.5)
 
     async def scenario() -> None:
-        with contextlib.closing(await serve(agent(), PORTS)):
+        with contextlib.closing(await start_dns_server(agent(), PORTS)):
             reader, writer = await asyncio.open_connection(HOST, DNS_PORT)
             queries = [dns.message.make_query(f"node{number}.node.consul", "A") for number in range(20)]
             wires = [query.to_wire() for query in queries]

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.impl.gossip import MalformedMessage, wire
-from splitbrain.impl.gossip.encryption import OVERHEAD_BYTES, EncryptedStreamReader, KeyRefused, Keyring
+from splitbrain.impl.gossip.encryption import OVERHEAD_BYTES, EncryptedStreamReader, Keyring, KeyringError
 from splitbrain.impl.gossip.wire import Ack
 
 OLD, NEW, FOREIGN = (bytes((number,)) * size for number, size in ((1, 16), (2, 24), (3, 32)))
@@ -85,11 +85,11 @@ def test_keys_are_exchanged_while_agents_talk() -> None:
 
 
 def test_a_keyring_refuses_what_would_leave_it_without_a_key() -> None:
-    with pytest.raises(KeyRefused, match="16, 24 or 32 bytes"):
+    with pytest.raises(KeyringError, match="16, 24 or 32 bytes"):
         ring(OLD).with_key(b"short")
-    with pytest.raises(KeyRefused, match="not in the keyring"):
+    with pytest.raises(KeyringError, match="not in the keyring"):
         ring(OLD).with_primary_key(NEW)
-    with pytest.raises(KeyRefused, match="primary key"):
+    with pytest.raises(KeyringError, match="primary key"):
         ring(OLD, NEW).without_key(OLD)
     assert "1" not in repr(ring(OLD, NEW)), "it does not show keys"
 

@@ -104,8 +104,8 @@ def test_a_change_that_may_be_is_no_violation(
 
 
 def test_a_suspicion_lasts_as_long_as_it_was_given_whoever_is_forgotten_meanwhile() -> None:
-    shortest = formulas.suspicion_timeout_min_ns(LAN.suspicion_multiplier, 100, LAN.probe_interval_ns)
-    expected = formulas.expected_confirmations(LAN.suspicion_multiplier, 100)
+    shortest = formulas.compute_suspicion_timeout_min_ns(LAN.suspicion_multiplier, 100, LAN.probe_interval_ns)
+    expected = formulas.compute_expected_confirmations(LAN.suspicion_multiplier, 100)
     suspicion = Suspicion("n3", expected, shortest, LAN.suspicion_max_timeout_multiplier * shortest, 0)
     trial = SimpleNamespace(suspicion=suspicion, timer=SimpleNamespace(due_ns=suspicion.deadline_ns))
     table = {f"n{number}": SimpleNamespace(changed_ns=0) for number in range(100)}

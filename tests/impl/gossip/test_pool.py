@@ -51,7 +51,7 @@ def test_a_death_is_seen_by_all_within_its_bound(config: Config, count: int) -> 
         pool = Pool(seed, config, loss=0.02)
         pool.start_joined(count)
         pool.kill("n2")
-        limit_ns = formulas.detection_bound_ns(config, count)
+        limit_ns = formulas.compute_failure_detection_bound_ns(config, count)
         pool.run_until(partial(pool.seen_by_all, "n2", "failed"), limit_ns)
         pool.run(90 * SECOND)
         assert pool.is_status_seen_by_all("n2", "failed"), "the dead stay dead"
@@ -66,7 +66,7 @@ def test_a_healed_partition_converges_within_its_bound(minority: int, cut_second
         pool.partition(names[:minority], names[minority:])
         pool.run(cut_seconds * SECOND)
         pool.heal()
-        pool.run_until(pool.all_agree, formulas.convergence_bound_ns(LAN, 5, cut_seconds * SECOND))
+        pool.run_until(pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND))
 
 
 def sees_alive(pool: Pool, one: str, other: str) -> bool:
@@ -83,7 +83,7 @@ def test_two_members_alone_find_each_other_among_the_dead_within_the_bound() -> 
             pool.kill(name)
         pool.run(60 * SECOND)
         pool.heal()
-        bound_ns = formulas.convergence_bound_ns(LAN, 5, 120 * SECOND, dead=3)
+        bound_ns = formulas.compute_convergence_bound_ns(LAN, 5, 120 * SECOND, dead=3)
         began_ns = pool.now_ns
         for one, other in ((names[0], names[4]), (names[4], names[0])):
             found = partial(sees_alive, pool, one, other)
@@ -292,7 +292,7 @@ def heals(core: type[Gossip]) -> bool:
         pool.run(30 * SECOND)
         pool.heal()
         try:
-            pool.run_until(pool.all_agree, formulas.convergence_bound_ns(LAN, 5, 30 * SECOND))
+            pool.run_until(pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 5, 30 * SECOND))
         except AssertionError:
             return False
     return True
@@ -315,7 +315,7 @@ def buries_nobody_after_a_heal(core: type[Gossip]) -> bool:
     pool.run(30 * SECOND)
     pool.heal()
     before = len(pool.list_member_changes("failed"))
-    pool.run_until(pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND))
+    pool.run_until(pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND))
     return len(pool.list_member_changes("failed")) == before
 
 
@@ -324,7 +324,10 @@ def doubts_the_dead_until_they_are_failed(core: type[Gossip]) -> bool:
     pool = Pool(1)
     pool.start_joined(4, core)
     pool.kill("n2")
-    pool.run_until(lambda: pool.is_status_seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4))
+    pool.run_until(
+        lambda: pool.is_status_seen_by_all("n2", "failed"),
+        formulas.compute_failure_detection_bound_ns(LAN, 4),
+    )
     return not pool.list_member_changes("cleared", "n2")
 
 

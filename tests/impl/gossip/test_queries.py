@@ -27,15 +27,15 @@ def asked(number: int = 1, flags: int = 1, *filters: bytes) -> bytes:
         "LTime": 5, "ID": number, "Addr": bytes((127, 0, 0, 9)), "Port": 7946, "SourceNode": "asker",
         "Filters": [*filters], "Flags": flags, "Name": "up", "Payload": b"",
     }  # fmt: skip
-    return queries.KIND + wire.pack(fields)
+    return queries.KIND + wire.encode_msgpack(fields)
 
 
 def only(*nodes: str) -> bytes:
-    return b"\x00" + wire.pack([*nodes])
+    return b"\x00" + wire.encode_msgpack([*nodes])
 
 
 def tag(name: str, expression: str) -> bytes:
-    return b"\x01" + wire.pack({"Tag": name, "Expr": expression})
+    return b"\x01" + wire.encode_msgpack({"Tag": name, "Expr": expression})
 
 
 def agent() -> Gossip:
@@ -44,7 +44,7 @@ def agent() -> Gossip:
 
 def acks(core: Gossip, payload: bytes) -> int:
     """How many it sends when the query comes."""
-    core.on_datagram(wire.encode_packet([wire.encode(wire.User(payload))], False), ASKER, 1)
+    core.on_datagram(wire.encode_packet([wire.encode(wire.UserMessage(payload))], False), ASKER, 1)
     return sum(isinstance(one, SendDatagram) and one.to == ASKER for one in core.take_effects())
 
 
@@ -69,7 +69,7 @@ def test_who_is_not_meant_passes_it_on_all_the_same() -> None:
 @pytest.mark.parametrize("which", [b"\x07", b"\x00\xc3", tag("role", "(")])
 def test_a_filter_that_makes_no_sense_is_malformed(which: bytes) -> None:
     with pytest.raises(MalformedMessage):
-        queries.passes_filters(queries.decode(asked(1, 1, which)), "n1", {})
+        queries.is_selected_by_filters(queries.decode(asked(1, 1, which)), "n1", {})
     assert acks(agent(), asked(1, 1, which)) == 0
 
 

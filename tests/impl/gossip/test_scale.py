@@ -31,7 +31,7 @@ def test_a_join_is_known_to_all_within_the_bound() -> None:
     pool = _pool(2)
     pool.start("new")
     pool.join("new", "n1")
-    limit_ns = formulas.dissemination_bound_ns(LAN, AGENTS + 1)
+    limit_ns = formulas.compute_dissemination_bound_ns(LAN, AGENTS + 1)
     pool.run_until(partial(pool.seen_by_all, "new", "alive"), limit_ns)
 
 
@@ -39,8 +39,12 @@ def test_a_kill_is_detected_within_its_bounds() -> None:
     pool = _pool(3)
     killed_ns = pool.now_ns
     pool.kill("n7")
-    pool.run_until(partial(pool.seen_by_all, "n7", "failed"), formulas.detection_bound_ns(LAN, AGENTS))
-    shortest_ns = formulas.suspicion_timeout_min_ns(LAN.suspicion_multiplier, AGENTS, LAN.probe_interval_ns)
+    pool.run_until(
+        partial(pool.seen_by_all, "n7", "failed"), formulas.compute_failure_detection_bound_ns(LAN, AGENTS)
+    )
+    shortest_ns = formulas.compute_suspicion_timeout_min_ns(
+        LAN.suspicion_multiplier, AGENTS, LAN.probe_interval_ns
+    )
     suspected, failed = pool.list_member_changes("suspected", "n7"), pool.list_member_changes("failed", "n7")
     assert suspected[0].time_ns - killed_ns >= LAN.probe_interval_ns / 2
     assert failed[0].time_ns - suspected[0].time_ns >= shortest_ns
@@ -56,7 +60,7 @@ def test_without_loss_nobody_is_suspected() -> None:
 def test_a_user_event_reaches_all_within_the_spread_of_a_broadcast() -> None:
     pool = _pool(5)
     pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"7", False, now_ns))
-    pool.run(formulas.gossip_spread_ns(LAN, AGENTS))
+    pool.run(formulas.compute_broadcast_duration_ns(LAN, AGENTS))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     assert len(reached) == len(set(reached)) == AGENTS
 

@@ -28,7 +28,7 @@ from splitbrain.impl.simulation.gossip.pool import Pool
 
 def told(pool: Pool, name: str, intent: serf_messages.Message) -> None:
     """Let an agent hear a Serf message."""
-    packet = wire.encode(wire.User(serf_messages.encode(intent)))
+    packet = wire.encode(wire.UserMessage(serf_messages.encode(intent)))
     pool.deliver_input(name, lambda core, now_ns: core.on_datagram(packet, ("10.0.0.2", 7946), now_ns))
 
 

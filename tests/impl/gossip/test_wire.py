@@ -30,7 +30,7 @@ metas = st.binary(max_size=512)
 versions = st.tuples(*[st.integers(0, 255)] * 6)
 pings = st.builds(wire.Ping, u32, st.text(max_size=9), addresses | st.just(b""), u16, st.text(max_size=9))
 acks = st.builds(wire.Ack, u32, st.binary(max_size=20))
-users = st.builds(wire.User, st.binary(max_size=50))
+users = st.builds(wire.UserMessage, st.binary(max_size=50))
 packet_messages = st.one_of(
     pings,
     st.builds(wire.IndirectPing, u32, addresses, u16, names, st.booleans(), addresses, u16, names),
@@ -63,7 +63,7 @@ def test_a_stream_is_read_as_it_was_written_however_it_is_cut(message: wire.Stre
 
 
 @given(users, st.integers(1, 9))
-def test_a_user_message_on_a_stream_has_its_length_in_front(message: wire.User, size: int) -> None:
+def test_a_user_message_on_a_stream_has_its_length_in_front(message: wire.UserMessage, size: int) -> None:
     """memberlist net.go `sendUserMsg`."""
     assert _read_in_pieces(stream.encode_user_message(message.payload), size) == message
 
@@ -119,7 +119,7 @@ def test_versions_may_be_an_array_and_text_a_str8() -> None:
 
 
 def _packed(kind: int, **fields: object) -> bytes:
-    return bytes((kind,)) + wire.pack(fields)
+    return bytes((kind,)) + wire.encode_msgpack(fields)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.http import server as http_server
-from splitbrain.impl.http.server import HEAD_BYTES_MAX, serve
+from splitbrain.impl.http.server import HEAD_BYTES_MAX, start_http_server
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.real_ports import SystemClock
 
@@ -69,7 +69,7 @@ class Listening:
 async def connected(api: Any) -> tuple[asyncio.Protocol, Wire]:
     """A connection to a server of its own."""
     network: Any = Listening()
-    await serve(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
+    await start_http_server(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
     protocol, wire = network.factory(), Wire()
     wire.protocol = protocol
     protocol.connection_made(wire)
@@ -79,7 +79,7 @@ async def connected(api: Any) -> tuple[asyncio.Protocol, Wire]:
 def test_it_answers_on_a_transport_without_a_socket(api: Any) -> None:
     async def scenario() -> None:
         network: Any = Listening()
-        server = await serve(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
+        server = await start_http_server(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
         protocol, wire = network.factory(), Wire()
         wire.protocol = protocol
         protocol.connection_made(wire)
@@ -106,7 +106,7 @@ def test_it_answers_on_a_transport_without_a_socket(api: Any) -> None:
 def test_closing_ends_a_request_that_would_never_end(api: Any) -> None:
     async def scenario() -> None:
         network: Any = Listening()
-        server = await serve(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
+        server = await start_http_server(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
         protocol, wire = network.factory(), Wire()
         wire.protocol = protocol
         protocol.connection_made(wire)
@@ -188,7 +188,7 @@ def test_one_client_has_so_many_connections_and_no_more(api: Any) -> None:
     async def scenario() -> None:
         network: Any = Listening()
         most = api.agent.config.http_max_conns_per_client
-        await serve(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
+        await start_http_server(api.agent, Ports(SystemClock(), None, network, random.Random()))  # type: ignore[arg-type]
 
         def connect() -> tuple[asyncio.Protocol, Wire]:
             protocol, wire = network.factory(), Wire()

@@ -15,7 +15,12 @@ import pytest
 from splitbrain.impl.features import TABLES, snapshot
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, BrokenArchive, pack, unpack
+from splitbrain.impl.formats.snapshot_archive import (
+    ArchiveMetadata,
+    BrokenArchive,
+    pack_archive,
+    unpack_archive,
+)
 from splitbrain.impl.requests import FailureCode, RequestFailed
 from splitbrain.impl.state import encode_command
 from tests.support import states
@@ -104,12 +109,12 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
 
 def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed() -> None:
     async def apply(command: Any) -> Any:
-        if isinstance(command, snapshot.Restore):
+        if isinstance(command, snapshot.RestoreSnapshot):
             raise RequestFailed("leadership lost while committing log", FailureCode.UNKNOWN)
 
     async def restore() -> None:
-        await snapshot.restore(
-            await pack(ArchiveMetadata(1, 1, 0), states.empty().capture_view().encode_chunks()),
+        await snapshot.restore_from_archive(
+            await pack_archive(ArchiveMetadata(1, 1, 0), states.empty().capture_view().encode_chunks()),
             TABLES,
             "id",
             apply,
@@ -212,7 +217,7 @@ def test_a_snapshot_that_is_torn_or_changed_anywhere_is_refused(api: Any) -> Non
 
     async def refused(broken: bytes) -> bool:
         try:
-            return (await unpack(broken))[1] == whole  # what gzip's header says besides does no harm
+            return (await unpack_archive(broken))[1] == whole  # what gzip's header says besides does no harm
         except BrokenArchive:
             return True
 
@@ -221,7 +226,7 @@ def test_a_snapshot_that_is_torn_or_changed_anywhere_is_refused(api: Any) -> Non
         changed = [archive[:at] + bytes([archive[at] ^ 4]) + archive[at + 1 :] for at in range(len(archive))]
         return torn + [at for at, broken in enumerate(changed) if not await refused(broken)]
 
-    whole = asyncio.run(unpack(archive))[1]
+    whole = asyncio.run(unpack_archive(archive))[1]
     assert asyncio.run(all_refused()) == []
 
 
@@ -231,7 +236,7 @@ def test_a_state_that_contradicts_itself_is_not_restored(api: Any) -> None:
     machine = states.empty()
     machine.restore(api.agent.machine.snapshot())
     machine.store[NODES].remove(machine.last_applied, "n1")
-    archive = asyncio.run(pack(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks()))
+    archive = asyncio.run(pack_archive(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks()))
     answer = api("PUT", "/v1/snapshot", archive)
     assert (answer.status, b"refers to a missing node" in answer.body) == (500, True), answer.body
     assert put(api, "/v1/catalog/deregister", {"Node": "n1"}) is True
@@ -240,14 +245,14 @@ def test_a_state_that_contradicts_itself_is_not_restored(api: Any) -> None:
 def test_a_server_that_restarts_in_the_middle_of_a_restore_has_the_state_of_the_others(api: Any) -> None:
     """Whatever it finds on its disk: a snapshot of Raft's, and the log behind it."""
     put(api, "/v1/kv/key", "old" * 20)
-    _, state = asyncio.run(unpack(api("GET", "/v1/snapshot").body))
+    _, state = asyncio.run(unpack_archive(api("GET", "/v1/snapshot").body))
     half = len(state) // 2
     machine = states.empty()
     commands = [
         snapshot.StageRestorePart(snapshot.RestorePart("another", 0, b"of an abandoned restore")),
         snapshot.StageRestorePart(snapshot.RestorePart("id", 1, state[half:])),
         snapshot.StageRestorePart(snapshot.RestorePart("id", 0, state[:half])),
-        snapshot.Restore("id", 2),
+        snapshot.RestoreSnapshot("id", 2),
         snapshot.DiscardRestoreParts("another"),
     ]
     found = []
@@ -260,5 +265,5 @@ def test_a_server_that_restarts_in_the_middle_of_a_restore_has_the_state_of_the_
         assert {one.digest() for one in restarted} == {machine.digest()}
         found.append(len(machine.store[PAIRS]))
     assert found == [0, 0, 0, 1, 1]
-    assert machine.apply(9, encode_command(snapshot.Restore("id", 2))), "its parts are gone"
+    assert machine.apply(9, encode_command(snapshot.RestoreSnapshot("id", 2))), "its parts are gone"
     assert len(machine.store[PAIRS]) == 1

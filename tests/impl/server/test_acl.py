@@ -21,9 +21,9 @@ from splitbrain.impl.features.acl.leader_requests import (
 )
 from splitbrain.impl.features.acl.rows import TOKENS, Token
 from splitbrain.impl.features.query.execution import ExecuteLocalQuery, ExecutionParameters
-from splitbrain.impl.features.query.rows import PreparedQuery, Put, ServiceQuery
+from splitbrain.impl.features.query.rows import PreparedQuery, PutPreparedQuery, ServiceQuery
 from splitbrain.impl.requests import Options, RequestFailed
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 from tests.impl.http.conftest import Api
 from tests.support.acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
 from tests.support.agents import ClusterFactory
@@ -113,7 +113,7 @@ async def test_nobody_is_told_the_token_that_a_prepared_query_has(
     async with cluster(1, 1, acl=DENY) as running:
         await ready(running, eventually)
         query = PreparedQuery(ACCESSOR, "web", token=ROOT, service=ServiceQuery("consul"))
-        assert await ask(running["s1"], Put(query, is_new=True)) == ""
+        assert await ask(running["s1"], PutPreparedQuery(query, is_new=True)) == ""
         found = await ask(running["c1"], ExecuteLocalQuery(ExecutionParameters("web", "", "", "")), "")
         assert (len(found.instances), found.query.token) == (1, "")
 
@@ -143,7 +143,7 @@ async def test_nobody_takes_a_node_away_by_registering_another_with_its_id(
         assert "'node:write' on \"theirs\"" in await refused(server, catalog.Register(stolen), SECRET)
         both = txn.Transaction((txn.Operation("set", "", node=stolen),))
         assert "'node:write' on \"theirs\"" in (await ask(server, both, SECRET)).failures[0].what
-        assert await ask(server, catalog.GetNodeContents("theirs"))
+        assert await ask(server, catalog.GetNodeWithServicesAndChecks("theirs"))
 
 
 async def test_nobody_sends_the_commands_of_the_log_from_outside(
@@ -228,7 +228,9 @@ async def test_services_and_checks_of_files_are_registered_with_their_own_tokens
     service = f'service {{ name = "web", token = "{SECRET}", check {{ ttl = "1h" }} }}'
     check = f'check {{ name = "disk", ttl = "1h", token = "{ROOT}" }}'
     acl = f'acl {{ tokens {{ agent = "{ROOT}" }} }}'
-    written, _ = load(["-dev", "-node=s1", *(f"-hcl={one}" for one in (service, check, acl))], {})
+    written, _ = load_agent_config(
+        ["-dev", "-node=s1", *(f"-hcl={one}" for one in (service, check, acl))], {}
+    )
     assert SECRET not in repr(written)
     async with cluster(1, acl=DENY) as c:
         await ready(c, eventually)
@@ -237,7 +239,7 @@ async def test_services_and_checks_of_files_are_registered_with_their_own_tokens
         await node.agent.local.reload_definitions(node.config.merge_reloadable_settings(written)[0])
 
         async def registered() -> bool:
-            there = await ask(node, catalog.GetNodeContents("s1"))
+            there = await ask(node, catalog.GetNodeWithServicesAndChecks("s1"))
             return there is not None and {"service:web", "disk"} <= {one.id for one in there.checks}
 
         await eventually(registered, "both are in the catalog")

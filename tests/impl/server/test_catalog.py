@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.catalog import Check, GetNodeContents, Node, Register
+from splitbrain.impl.features.catalog import Check, GetNodeWithServicesAndChecks, Node, Register
 from splitbrain.impl.features.catalog.members import make_reconcile_command
 from splitbrain.impl.features.kv import Acquire
 from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, expire_sessions
@@ -27,7 +27,9 @@ async def becomes(node: Any, name: str, status: str | None) -> None:
     """Waits for it, as a client does: by the index of what it has seen."""
     index = 0
     while True:
-        reply = await node.agent.request(GetNodeContents(name), Options(min_index=index, wait_ns=10 * 10**9))
+        reply = await node.agent.request(
+            GetNodeWithServicesAndChecks(name), Options(min_index=index, wait_ns=10 * 10**9)
+        )
         index = reply.index
         found = reply.result
         if (None if found is None else next(one.status for one in found.checks)) == status:

@@ -149,10 +149,10 @@ async def test_nothing_is_acknowledged_before_it_is_on_disk() -> None:
         proposal = await disk.hold(driver.propose(set_command("key")))
         done, _ = await asyncio.wait([proposal], timeout=0.1)
         assert not done
-        assert kv.get(driver.machine.store, "key")[1] is None, "nor is it applied"
+        assert kv.get_index_and_pair(driver.machine.store, "key")[1] is None, "nor is it applied"
         disk.may_flush.set()
         assert await proposal is True
-        assert kv.get(driver.machine.store, "key")[1] is not None
+        assert kv.get_index_and_pair(driver.machine.store, "key")[1] is not None
 
 
 async def test_one_flush_covers_all_that_gathered_during_another() -> None:
@@ -171,7 +171,7 @@ async def test_commands_are_applied_in_the_order_in_which_they_were_proposed() -
     async with leading(MemoryDisk()) as driver:
         proposals = [driver.propose(set_command("key", b"%d" % number)) for number in range(50)]
         await asyncio.gather(*proposals)
-        pair = kv.get(driver.machine.store, "key")[1]
+        pair = kv.get_index_and_pair(driver.machine.store, "key")[1]
         assert pair is not None
         assert pair.value == b"49"
 
@@ -280,7 +280,7 @@ async def test_a_confirmed_read_sees_what_was_acknowledged_before_it() -> None:
         for number in range(10):
             await driver.propose(set_command("key", b"%d" % number))
             await driver.read_barrier()
-            pair = kv.get(driver.machine.store, "key")[1]
+            pair = kv.get_index_and_pair(driver.machine.store, "key")[1]
             assert pair is not None
             assert pair.value == b"%d" % number
 
@@ -394,7 +394,7 @@ async def test_a_long_command_keeps_its_place_and_nobody_from_the_leader() -> No
         machine.ready = True
         assert await asyncio.gather(*proposals) == [True] * 3
         await barrier
-        written = [kv.get(machine.store, key)[0] for key in ("a", "long", "b")]
+        written = [kv.get_index_and_pair(machine.store, key)[0] for key in ("a", "long", "b")]
         assert written == sorted(written)
 
 

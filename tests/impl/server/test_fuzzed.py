@@ -13,7 +13,7 @@ from hostile.sandbox import Sandbox
 from hostile.targets import TARGETS, TRUSTING, call, packet, request, stream
 
 from splitbrain.impl.features.kv import Get, Set
-from splitbrain.impl.features.snapshot import Restore, RestorePart, StageRestorePart
+from splitbrain.impl.features.snapshot import RestorePart, RestoreSnapshot, StageRestorePart
 from splitbrain.impl.gossip import serf_messages, wire
 from splitbrain.impl.gossip.serf_messages import LAMPORT_MAX, EventMessage, LeaveIntent, SerfPushPullState
 from splitbrain.impl.state import encode_command
@@ -54,7 +54,7 @@ def test_the_sandbox_notices_a_bug_in_a_handler(server: Sandbox, monkeypatch: py
     "message", [LeaveIntent(LAMPORT_MAX, "n1"), EventMessage(LAMPORT_MAX, "a", b"", False)]
 )
 def test_the_largest_lamport_time_leaves_gossip_working(server: Sandbox, message: Any) -> None:
-    packet(server, wire.encode(wire.User(serf_messages.encode(message))))
+    packet(server, wire.encode(wire.UserMessage(serf_messages.encode(message))))
     node = wire.NodeState("n2", seeds.ADDRESS, 8301, seeds.TAGS, 1, wire.ALIVE, seeds.VERSIONS)
     state = serf_messages.encode_state(SerfPushPullState(1, {"n2": LAMPORT_MAX}, ("n2",), 1, (), 1))
     for _ in range(2):
@@ -80,7 +80,7 @@ def test_a_snapshot_with_invalid_utf8_does_not_poison_the_log(server: Sandbox, t
     machine.apply(1, encode_command(Set("a-key", b"")))
     for command in (
         StageRestorePart(RestorePart("r", 0, machine.snapshot().replace(text, b"\xff" * 5))),
-        Restore("r", 1),
+        RestoreSnapshot("r", 1),
     ):
         answer = call(server, msgspec.msgpack.encode([0, 1, command, {"token": seeds.TOKEN}]))
     assert b"the servers cannot read it" in answer

@@ -13,7 +13,7 @@ from hostile.targets import HTTP, LAN, LOCKED, request
 from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.server.pool import EXCHANGES_MAX
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 from tests.support.certificates import Authority
 
 TOKEN = LOCKED["acl"].tokens.initial_management
@@ -52,7 +52,7 @@ def test_the_body_of_a_refused_request_is_not_read_to_its_end(server: Sandbox) -
 
 
 def test_a_new_cluster_takes_autopilots_settings_from_the_configuration(server: Sandbox) -> None:
-    assert load(["-dev", "-hcl=autopilot { min_quorum = 3 }"], {})[0].min_quorum == 3
+    assert load_agent_config(["-dev", "-hcl=autopilot { min_quorum = 3 }"], {})[0].min_quorum == 3
     assert b'"MinQuorum":3' in request(
         server, f"GET /v1/operator/autopilot/configuration?token={TOKEN}\n\n".encode()
     )
@@ -71,5 +71,5 @@ def test_the_documented_metrics_are_those_of_a_leader(server: Sandbox) -> None:
 
 def test_cloud_auto_join_is_refused_without_showing_its_credentials() -> None:
     with pytest.raises(BrokenConfig, match="cloud auto-join") as refusal:
-        load(["-dev", "-retry-join=provider=aws secret_access_key=hunter2"], {})
+        load_agent_config(["-dev", "-retry-join=provider=aws secret_access_key=hunter2"], {})
     assert "hunter2" not in str(refusal.value)

@@ -20,7 +20,7 @@ from splitbrain.impl.raft import AppendEntries, Configuration, Server, encode_me
 from splitbrain.impl.raft.messages import VoteReply
 from splitbrain.impl.requests import DEFAULT, FailureCode, RequestFailed
 from splitbrain.impl.server import rpc, server_port
-from splitbrain.impl.server.bootstrap import AnnounceDecision, Ballot, Promise
+from splitbrain.impl.server.bootstrap import AnnounceDecision, Ballot, PaxosPrepare
 from splitbrain.impl.server.frames import RAFT, RPC, FramedConnection
 from splitbrain.impl.server.server_port import TERM_STEP_MAX
 
@@ -173,16 +173,16 @@ async def test_what_is_no_command_is_refused_and_never_replicated(
         assert not any(node.agent._driver.failed.done() for node in c.servers)
 
 
-async def call(host: str, request: bytes, forwarded: bool) -> rpc.Failure:
+async def call(host: str, request: bytes, forwarded: bool) -> rpc.RpcErrorResponse:
     """Ask for something of which we know that it makes no sense."""
     reader, writer = await asyncio.open_connection(host, SERVER_PORT)
-    message = msgspec.msgpack.encode(rpc.Call(1, msgspec.Raw(request), DEFAULT, forwarded))
+    message = msgspec.msgpack.encode(rpc.RpcRequest(1, msgspec.Raw(request), DEFAULT, forwarded))
     writer.write(bytes((RPC,)) + struct.pack(">I", len(message)) + message)
     with contextlib.closing(writer):
         async with asyncio.timeout(5):
             (size,) = struct.unpack(">I", await reader.readexactly(4))
             answer = await reader.readexactly(size)
-    return msgspec.msgpack.decode(answer, type=rpc.Failure)
+    return msgspec.msgpack.decode(answer, type=rpc.RpcErrorResponse)
 
 
 async def test_a_message_for_another_server_is_dropped(cluster: Any) -> None:
@@ -318,7 +318,7 @@ async def test_the_last_ballot_there_is_ends_no_founder(cluster: Any) -> None:
     async with cluster(0, bootstrap_expect=3) as c:
         nodes = [c.add_node(f"s{number}", server=True) for number in (1, 2, 3)]
         await nodes[0].start()
-        await say(nodes[0], Promise(nodes[0].config.node_id, Ballot(2**64 - 1, "z")))
+        await say(nodes[0], PaxosPrepare(nodes[0].config.node_id, Ballot(2**64 - 1, "z")))
         for node in nodes[1:]:
             await node.start()
         await c.leader()

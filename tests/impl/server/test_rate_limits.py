@@ -16,7 +16,7 @@ from splitbrain.impl.features import COMMANDS, QUERIES, keyring
 from splitbrain.impl.requests import FailureCode, RequestFailed
 from splitbrain.impl.server.rate_limits import EXEMPT
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def server() -> Iterator[Sandbox]:
 
 
 def limit(server: Sandbox, hcl: str) -> None:
-    config, warnings = load(["-dev", f"-hcl=limits {{ {hcl} }}"], {})
+    config, warnings = load_agent_config(["-dev", f"-hcl=limits {{ {hcl} }}"], {})
     assert not warnings
     server.agent.limits.apply_config(config.rate_limits)
 

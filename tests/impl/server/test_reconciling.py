@@ -9,9 +9,9 @@ import pytest
 from splitbrain.impl.features.cluster import AutopilotConfig
 from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, RemoveServer, Server
 from splitbrain.impl.server.reconciling import (
-    ClusterView,
     NonVoterHealth,
     NonVoterStabilityTracker,
+    ServerHealthView,
     choose_configuration_change,
 )
 
@@ -23,10 +23,10 @@ def members(voters: str, others: str = "") -> Configuration:
     return Configuration(tuple(Server(one, f"at {one}", one in voters) for one in voters + others))
 
 
-def known(alive: str, heard: str | None = None, **others: str) -> ClusterView:
+def known(alive: str, heard: str | None = None, **others: str) -> ServerHealthView:
     heard = alive if heard is None else heard
     sets = {"alive": alive, "heard": heard, "answering": heard, **others}
-    return ClusterView(**{name: frozenset(ids) for name, ids in sets.items()})
+    return ServerHealthView(**{name: frozenset(ids) for name, ids in sets.items()})
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def known(alive: str, heard: str | None = None, **others: str) -> ClusterView:
     ],
 )
 def test_the_next_change(
-    configuration: Configuration, state: ClusterView, change: ConfigurationChange | None
+    configuration: Configuration, state: ServerHealthView, change: ConfigurationChange | None
 ) -> None:
     assert choose_configuration_change(configuration, state, cleans_up=True, voters_min=0) == change
 

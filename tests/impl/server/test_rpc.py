@@ -392,7 +392,7 @@ async def test_who_never_reads_the_answers_loses_the_connection_and_costs_no_mor
         deaf = Deaf(RPC)
         await ports.network.connect(lambda: deaf, address)
         for number in range(1000):
-            deaf.send(msgspec.msgpack.encode(rpc.Call(number, encode(Name("deaf")), DEFAULT)))
+            deaf.send(msgspec.msgpack.encode(rpc.RpcRequest(number, encode(Name("deaf")), DEFAULT)))
         async with asyncio.timeout(10):
             await gone.wait()
         found = re.search(r"it leaves (\d+) bytes of answers unread", caplog.text)

@@ -16,14 +16,14 @@ import pytest
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import services
-from splitbrain.impl.features.catalog import Deregister, GetNodeContents, Register, Service
+from splitbrain.impl.features.catalog import Deregister, GetNodeWithServicesAndChecks, Register, Service
 from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.probes import run_health_check, run_program
-from splitbrain.impl.settings.load import load
+from splitbrain.impl.settings.load import load_agent_config
 from tests.impl.http.conftest import Api
 
 pytestmark = pytest.mark.anyio
@@ -132,14 +132,14 @@ async def test_the_catalog_is_repaired_whoever_has_lost_something(cluster: Any, 
         await put(agent, "service/register", {"Name": "web"})
 
         async def known() -> set[str]:
-            there = (await leader.request(GetNodeContents("c1"))).result
+            there = (await leader.request(GetNodeWithServicesAndChecks("c1"))).result
             return set() if there is None else {one.id for one in there.services}
 
         async def knows(*ids: str) -> bool:
             return await known() == set(ids)
 
         await eventually(lambda: knows("web"), "it is registered")
-        node = (await leader.request(GetNodeContents("c1"))).result.node
+        node = (await leader.request(GetNodeWithServicesAndChecks("c1"))).result.node
         assert (await leader.request(Register(node, (Service("c1", "stray", "stray"),)))).result == ""
         await leader.request(Deregister("c1", "web"))
         await put(agent, "service/register", {"Name": "cache"})
@@ -439,7 +439,7 @@ async def test_tags_that_others_have_changed_are_changed_once(cluster: Any, even
         given = {"Name": "web", "EnableTagOverride": True, "Tags": ["a"], "Check": check}
         await put(agent, "service/register", given)
         new = Service("c1", "web", "web", ("b",), enable_tag_override=True)
-        there = (await agent.request(GetNodeContents("c1"))).result
+        there = (await agent.request(GetNodeWithServicesAndChecks("c1"))).result
         assert (await agent.request(Register(there.node, (new,), skip_node_update=True))).result == ""
         await agent.local._sync_to_catalog()
         assert agent.local.checks["service:web"].service_tags == ("b",)
@@ -500,7 +500,7 @@ async def test_a_node_whose_name_is_still_taken_is_told_again(
 
 async def test_local_script_checks_run_those_of_files_and_no_others(tmp_path: Path, eventually: Any) -> None:
     check = 'check { name = "file", args = ["true"], interval = "1s" }'
-    config, _ = load(["-dev", "-enable-local-script-checks", f"-hcl={check}"], {})
+    config, _ = load_agent_config(["-dev", "-enable-local-script-checks", f"-hcl={check}"], {})
 
     async def catalog(request: Any, options: Options) -> Reply[Any]:
         return Reply(None)

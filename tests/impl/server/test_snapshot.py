@@ -10,7 +10,7 @@ import pytest
 from splitbrain.impl.features import TABLES, catalog, snapshot
 from splitbrain.impl.features.catalog.queries import ListNodes
 from splitbrain.impl.features.kv import Set
-from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, pack
+from splitbrain.impl.formats.snapshot_archive import ArchiveMetadata, pack_archive
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.state import Command, encode_command
 from tests.support import states
@@ -24,7 +24,9 @@ async def foreign(*keys: str) -> bytes:
     register = catalog.Register(catalog.Node("elsewhere", address="10.9.9.9"))
     for index, command in enumerate((register, *(Set(key, b"restored") for key in keys)), 1000):
         machine.apply(index, encode_command(command))
-    return await pack(ArchiveMetadata(machine.last_applied, 7, 0), machine.capture_view().encode_chunks())
+    return await pack_archive(
+        ArchiveMetadata(machine.last_applied, 7, 0), machine.capture_view().encode_chunks()
+    )
 
 
 async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(
@@ -50,7 +52,7 @@ async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(
         while True:
             attempts += 1
             try:
-                await snapshot.restore(archive, TABLES, f"attempt {attempts}", apply)
+                await snapshot.restore_from_archive(archive, TABLES, f"attempt {attempts}", apply)
                 break
             except RequestFailed as error:  # on a busy machine a leader may miss its lease
                 assert "lead" in str(error), error
@@ -93,7 +95,7 @@ async def test_a_leader_that_dies_in_the_middle_of_a_restore_leaves_the_old_stat
 
         archive = await foreign("key", *(f"{n}/{'x' * 200}" for n in range(4000)))
         try:
-            await snapshot.restore(archive, TABLES, "id", apply)
+            await snapshot.restore_from_archive(archive, TABLES, "id", apply)
             expected = b"restored"
         except RequestFailed as error:
             assert "nothing is restored" in str(error)

@@ -13,13 +13,13 @@ import pytest
 from hostile.sandbox import Sandbox
 
 from splitbrain.impl.config import HttpConfig
-from splitbrain.impl.http.server import serve
+from splitbrain.impl.http.server import start_http_server
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.real_ports import make_system_ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import AnnounceDecision
-from splitbrain.impl.settings.files import validate
+from splitbrain.impl.settings.files import validate_and_flatten
 from splitbrain.impl.tls.settings import (
     InvalidTlsConfig,
     ProtocolConfig,
@@ -213,7 +213,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
     agent: Any = FakeAgent()
     agent.config = replace(agent.config, http=HttpConfig(port=0), https_port=0)
     agent.tls = TlsContexts(TlsConfig(https=ours.door("agent", verify_incoming=True)))
-    server = await serve(agent, make_system_ports(cast(Any, None)))
+    server = await start_http_server(agent, make_system_ports(cast(Any, None)))
     address = server._listeners[1].address
     try:
         good = trusting(ours, ours.sign("cli.dc1.consul"))
@@ -237,7 +237,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
 
 
 def settings(given: dict[str, Any]) -> TlsConfig:
-    read_here = validate(given, "here", [])
+    read_here = validate_and_flatten(given, "here", [])
     return read_tls_config(read_here.get)
 
 

@@ -19,7 +19,7 @@ import pytest
 from splitbrain.harness.systems.clients import Indeterminate
 from splitbrain.harness.systems.consul_client import checked
 from splitbrain.harness.systems.http import Answer
-from splitbrain.impl.dns.answers import respond
+from splitbrain.impl.dns.answers import answer_dns_query
 from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
 from splitbrain.impl.features.acl.leader_requests import DeleteToken, SetToken
 from splitbrain.impl.features.acl.queries import ReadOwnToken
@@ -31,7 +31,7 @@ from splitbrain.impl.features.datacenters import ListDatacenters
 from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
-from splitbrain.impl.features.query.rows import FailoverPolicy, PreparedQuery, Put, ServiceQuery
+from splitbrain.impl.features.query.rows import FailoverPolicy, PreparedQuery, PutPreparedQuery, ServiceQuery
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.records import Event
 from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
@@ -324,7 +324,7 @@ async def test_a_service_that_is_not_well_here_is_found_in_another_datacenter(da
         web = Register(CatalogNode("far", address="10.9.0.1"), (Service("far", "web", "web", port=80),))
         assert (await client.request(web, THERE)).result == ""
         query = PreparedQuery("id", "web", service=ServiceQuery("web", FailoverPolicy(nearest_n=1)))
-        assert (await client.request(Put(query, is_new=True))).result == ""
+        assert (await client.request(PutPreparedQuery(query, is_new=True))).result == ""
 
         async def found() -> tuple[str, int, list[str]]:
             answer = json.loads((await Api(client).ask("GET", "/v1/query/web/execute")).body)
@@ -334,7 +334,7 @@ async def test_a_service_that_is_not_well_here_is_found_in_another_datacenter(da
 
         assert await found() == ("dc2", 1, ["far"])
         question = dns.message.make_query("web.query.consul", "SRV")
-        wire = await respond(client, random.Random(1), question.to_wire(), client="", stream=False)
+        wire = await answer_dns_query(client, random.Random(1), question.to_wire(), client="", stream=False)
         assert wire is not None
         ((place,),) = dns.message.from_wire(wire).answer
         assert place.to_text() == "1 1 80 far.node.dc2.consul."

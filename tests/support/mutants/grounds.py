@@ -405,7 +405,7 @@ def restart_after_many_lives(system: System, seed: int) -> None:
     _require_condition_within(
         pool,
         lambda: pool.is_status_seen_by_all("n2", "failed"),
-        formulas.detection_bound_ns(LAN, 5),
+        formulas.compute_failure_detection_bound_ns(LAN, 5),
         "Detection",
     )
     pool.start("n2", core=core)
@@ -414,14 +414,14 @@ def restart_after_many_lives(system: System, seed: int) -> None:
 
 
 def a_member_fails(system: System, seed: int) -> None:
-    """Kill a member, and require that all others see it as failed within `formulas.detection_bound_ns`,
-    without ever clearing their suspicion of it."""
+    """Kill a member, and require that all others see it as failed within
+    `formulas.compute_failure_detection_bound_ns`, without ever clearing their suspicion of it."""
     pool, _, _ = start_pool(system, seed, 4)
     pool.kill("n2")
     _require_condition_within(
         pool,
         lambda: pool.is_status_seen_by_all("n2", "failed"),
-        formulas.detection_bound_ns(LAN, 4),
+        formulas.compute_failure_detection_bound_ns(LAN, 4),
         "Detection",
     )
     _require(
@@ -455,7 +455,7 @@ def late_acks(system: System, seed: int) -> None:
             wire.encode_packet([wire.encode(alive)], checksum=False), (f"10.0.0.{number}", 7946), 0
         )
     acks: list[tuple[int, Ack]] = []
-    while core.now_ns < formulas.detection_bound_ns(LAN, 10):
+    while core.now_ns < formulas.compute_failure_detection_bound_ns(LAN, 10):
         now_ns = min([core.deadline_ns, *(due_ns for due_ns, _ in acks)])
         for due_ns, ack in acks:
             if due_ns <= now_ns:
@@ -491,14 +491,14 @@ def a_healed_partition(system: System, seed: int) -> None:
     _require_condition_within(
         pool,
         lambda: len(pool.list_member_changes("failed")) == 18,
-        formulas.detection_bound_ns(LAN, 6),
+        formulas.compute_failure_detection_bound_ns(LAN, 6),
         "Detection",
     )
     pool.run(10 * SECOND)
     pool.heal()
     before = len(pool.list_member_changes("failed"))
     _require_condition_within(
-        pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence"
+        pool, pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence"
     )
     after = len(pool.list_member_changes("failed"))
     _require(before == after, "No False Failure", "who is up and connected was declared failed after a heal")
@@ -519,7 +519,7 @@ def an_event_under_loss(system: System, seed: int) -> None:
     pool.run(2 * SECOND)
     pool.loss = 0.2
     pool.deliver_input("n1", lambda agent, now_ns: agent.send_user_event("deploy", b"", False, now_ns))
-    pool.run(2 * formulas.gossip_spread_ns(LAN, 30))
+    pool.run(2 * formulas.compute_broadcast_duration_ns(LAN, 30))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     _require(len(reached) >= 0.9 * len(names), "Spread", f"an event reached {len(reached)} of {len(names)}")
 
@@ -562,7 +562,7 @@ def a_name_moves(system: System, seed: int) -> None:
     pool.start("n2", core=core, address=("10.9.9.9", 7946))
     pool.join("n2", "n1")
     _require_condition_within(
-        pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 4, 0), "Name Ownership"
+        pool, pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 4, 0), "Name Ownership"
     )
 
 
