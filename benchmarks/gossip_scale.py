@@ -125,7 +125,7 @@ def alarms(pool: Pool, seconds: int) -> Alarms:
 
 def measured(agents: int, seconds: int, seed: int) -> Figures:
     pool = Pool(seed)
-    names = pool.start_acquainted(agents)
+    names = pool.start_agents_already_joined(agents)
     pool.run(1 * SECOND)
     gc.freeze()  # the member lists are long-lived, so keep the collector from rescanning them
 
@@ -157,7 +157,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     del pool
     gc.collect()
     lossy = Pool(seed, loss=LOSS)
-    lossy.start_acquainted(agents)
+    lossy.start_agents_already_joined(agents)
     return Figures(
         agents=agents,
         seconds=seconds,

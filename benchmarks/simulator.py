@@ -87,7 +87,9 @@ def measure(record: TestRecord) -> Run:
         "datagrams": datagrams,
         "segments": segments,
         "log entries": sum(
-            w.entries for w in cluster.watches.values() if isinstance(w, ClusterInvariantChecker)
+            w.committed_entry_count
+            for w in cluster.watches.values()
+            if isinstance(w, ClusterInvariantChecker)
         ),
     }
     return measured

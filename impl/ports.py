@@ -56,7 +56,7 @@ class Disk(Protocol):
     Errors are OSError with the errno of the cause (ENOSPC, EIO, ...) and the file's name.
     """
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         """Return the sorted names of the files, excluding those in subdirectories."""
         ...
 

@@ -85,7 +85,7 @@ class AgentRunner:
     async def __call__(self, ports: Ports) -> int:
         """Run the agent, and return 0 after it has stopped on request. Raises FatalError."""
         try:
-            await self._serve(ports)
+            await self._run_agent_until_stopped(ports)
         except (BrokenConfig, InvalidTlsConfig) as error:
             raise FatalError(BROKEN_INPUT, str(error)) from error
         except StateError as error:
@@ -112,13 +112,13 @@ class AgentRunner:
             raise FatalError(BUG, f"{type(error).__name__}: {error}") from error
         return OK
 
-    async def _serve(self, ports: Ports) -> None:
+    async def _run_agent_until_stopped(self, ports: Ports) -> None:
         """Start the agent and its interfaces, run until it stops, and shut everything down."""
         for warning in self.warnings:
             log.warning("%s", warning)
         refuse_files_from_newer_release(ports.disk)
         agent = self.agent = self.make(await assign_node_id(self.config, ports), ports)
-        agent.reload = self.reload
+        agent.reload_config = self.reload_config
         self._watches = WatchRunner(agent, ports)
         try:
             # Start the API first, so that polling clients see the agent and a port conflict is reported at
@@ -139,7 +139,7 @@ class AgentRunner:
         finally:
             await agent.stop(leave=False)
 
-    async def reload(self) -> Sequence[str]:
+    async def reload_config(self) -> Sequence[str]:
         """Reload the configuration files, and return the changed keys that need a restart.
 
         Raises RequestFailed, with the configuration unchanged.
@@ -225,7 +225,7 @@ def _install_signal_handlers(agent: Agent, api: HttpServer) -> None:
 
     async def reload_and_log_errors() -> None:
         try:
-            await agent.reload()
+            await agent.reload_config()
         except RequestFailed as error:
             log.error("%s", error)
 

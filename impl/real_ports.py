@@ -162,7 +162,7 @@ class SystemDisk:
         self._descriptors.clear()
         os.close(self._lock)
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         with os.scandir(self._directory) as entries:
             return sorted(e.name for e in entries if not e.name.startswith(".") and e.is_file())
 

@@ -82,7 +82,7 @@ class Disk:
     def __init__(self) -> None:
         self._files: dict[str, bytearray] = {}
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         return sorted(name for name in self._files if "/" not in name)
 
     def read(self, name: str) -> bytes:

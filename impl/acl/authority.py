@@ -92,7 +92,7 @@ class Authorizer:
             return self.is_allowed(access, "operator")
         return self._default_allows and resource != "acl"
 
-    def can_write_tree(self, prefix: str) -> bool:
+    def can_write_all_keys_with_prefix(self, prefix: str) -> bool:
         """Return whether the token may write every possible key under `prefix`."""
         granted_access = self._rules.find_access_by_prefix("key", prefix)
         if granted_access is None:
@@ -105,7 +105,7 @@ class Authorizer:
         )
         return granted_access is Access.WRITE and all(access is Access.WRITE for access in below)
 
-    def require(self, access: Access, resource: Resource, name: str = "") -> None:
+    def require_access(self, access: Access, resource: Resource, name: str = "") -> None:
         """Raise PermissionDenied unless the token has `access` to the resource."""
         if not self.is_allowed(access, resource, name):
             raise self.make_permission_denied_error(access, resource, name)
@@ -133,7 +133,7 @@ class AllowAllAuthorizer(Authorizer):
     def is_allowed(self, access: Access, resource: Resource, name: str = "") -> bool:
         return True
 
-    def can_write_tree(self, prefix: str) -> bool:
+    def can_write_all_keys_with_prefix(self, prefix: str) -> bool:
         return True
 
 

@@ -95,8 +95,8 @@ class NeverRepairs(Agent):
 class TakesTheDeadForAlive(Agent):
     """Services of failed nodes are still listed as healthy (a stale view of health)."""
 
-    def members(self) -> list[Member]:
+    def list_members(self) -> list[Member]:
         return [
             msgspec.structs.replace(one, status="alive") if one.status == "failed" else one
-            for one in super().members()
+            for one in super().list_members()
         ]

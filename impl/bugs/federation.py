@@ -17,26 +17,26 @@ from splitbrain.impl.server.servers import ServerList
 class SendsAgainAcross(Agent):
     """Requests to another datacenter, including writes, are resent after a second without an answer."""
 
-    async def request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
+    async def send_request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
         if options.datacenter not in ("", self.config.datacenter):
             try:
                 async with asyncio.timeout(1.0):
-                    return await super().request(request, options)
+                    return await super().send_request(request, options)
             except TimeoutError:
                 pass
-        return await super().request(request, options)
+        return await super().send_request(request, options)
 
 
 class AnswersForOthers(Agent):
     """A server answers from its own data when the other datacenter does not respond."""
 
-    async def request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
+    async def send_request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
         try:
-            return await super().request(request, options)
+            return await super().send_request(request, options)
         except RequestFailed:
             if options.datacenter in ("", self.config.datacenter):
                 raise
-            return await super().request(request, msgspec.structs.replace(options, datacenter=""))
+            return await super().send_request(request, msgspec.structs.replace(options, datacenter=""))
 
 
 class AsksItself(Agent):
@@ -44,7 +44,7 @@ class AsksItself(Agent):
 
     async def start(self) -> None:
         await super().start()
-        self._router.datacenters = lambda: [self.config.datacenter]  # type: ignore[method-assign]
+        self._router.list_other_datacenters = lambda: [self.config.datacenter]  # type: ignore[method-assign]
 
 
 class KeepsTheDeadInFront(Agent):

@@ -38,7 +38,7 @@ class ForgetsLaterDeaths(Gossip):
 
     def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)
-        if node is None or not node.is_gone:
+        if node is None or not node.is_dead_or_left:
             super()._handle_dead_update(update)
 
 

@@ -227,7 +227,7 @@ class AppliesBeforeCommit(Raft):
 class DropsAcknowledgedSuffix(Raft):
     """Bug 29. A snapshot replaces the whole log, including acknowledged entries beyond it."""
 
-    def _log_has_last_entry_of_snapshot(self, message: InstallSnapshot) -> bool:
+    def _has_last_entry_of_snapshot(self, message: InstallSnapshot) -> bool:
         return False
 
 
@@ -264,7 +264,7 @@ class OmitsMembershipFromSnapshots(Raft):
 class ChangesMembersAtOnce(Raft):
     """Bug 37. A new leader accepts a membership change before it has committed an entry of its own term."""
 
-    def _check_may_change_configuration(self) -> None:
+    def _raise_unless_configuration_can_change(self) -> None:
         if self._configurations.latest_index > self.commit_index:
             raise ConfigurationChangeRefused("a change is not yet committed")
 
@@ -295,7 +295,7 @@ class CountsContactOfNonvoters(Raft):
 class AcceptsWritesWhileHandingOver(Raft):
     """Bug 43. Proposals are accepted while leadership is being transferred."""
 
-    def _check_may_propose(self) -> None:
+    def _raise_unless_accepting_proposals(self) -> None:
         if self.role is not Role.LEADER:
             raise NotLeader(self.leader)
 

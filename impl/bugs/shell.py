@@ -41,7 +41,7 @@ class ReadsWithoutQuorum(Driver):
         super().__init__(core, *others)
         core._has_quorum_contact = lambda: True  # type: ignore[method-assign]
 
-    async def read_barrier(self) -> None:
+    async def wait_for_read_barrier(self) -> None:
         if self.core.role is not Role.LEADER:
             raise NotLeader(self.core.leader)
 
@@ -167,10 +167,10 @@ class AppliesTransactionsInPart(StateMachine):
 class ReadsTransactionsAnywhere(Agent):
     """Bug 51. Any server answers read-only transactions from its local state."""
 
-    async def request(self, request: Request[Any], options: RequestOptions = DEFAULT) -> Reply[Any]:
+    async def send_request(self, request: Request[Any], options: RequestOptions = DEFAULT) -> Reply[Any]:
         if isinstance(request, txn.ReadOnlyTransaction):
             options = msgspec.structs.replace(options, consistency="stale")
-        return await super().request(request, options)
+        return await super().send_request(request, options)
 
 
 # ---- Blocking queries
@@ -215,8 +215,8 @@ class _DiskWrapper:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
 
-    def names(self) -> list[str]:
-        return self._disk.names()
+    def list_file_names(self) -> list[str]:
+        return self._disk.list_file_names()
 
     def read(self, name: str) -> bytes:
         return self._disk.read(name)
@@ -244,7 +244,7 @@ class _UnsyncedDisk(_DiskWrapper):
 
 class _NonAtomicReplaceDisk(_DiskWrapper):
     async def replace(self, name: str, data: bytes) -> None:
-        if name in self._disk.names():
+        if name in self._disk.list_file_names():
             self._disk.truncate(name, 0)
         self._disk.append(name, data)
 

@@ -146,7 +146,7 @@ class Client:
         **query: Any,
     ) -> AgentResponse:
         """Send a request, and return the complete response. Raises ErrorResponse or NoResponse."""
-        response = self.open(method, path, body, timeout, **query)
+        response = self.send_and_stream_response(method, path, body, timeout, **query)
         try:
             return AgentResponse(response.headers, response.read())
         except (OSError, http.client.HTTPException) as error:
@@ -154,7 +154,7 @@ class Client:
         finally:
             response.close()
 
-    def open(
+    def send_and_stream_response(
         self,
         method: str,
         path: str,

@@ -16,7 +16,7 @@ def _stream_agent_logs(given: Arguments) -> int:
     as_json = "" if given["log-json"] else None
     query = {"loglevel": given["log-level"], "logjson": as_json}
     try:
-        with Client(given).open("GET", "/v1/agent/monitor", timeout=None, **query) as log:
+        with Client(given).send_and_stream_response("GET", "/v1/agent/monitor", timeout=None, **query) as log:
             for line in log:
                 print_line(line.rstrip(b"\n"))
     except KeyboardInterrupt:

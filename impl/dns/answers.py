@@ -91,7 +91,7 @@ class Agent(Protocol):
     @property
     def tokens(self) -> Tokens: ...
 
-    async def request(
+    async def send_request(
         self, request: Query[Result] | ServerRequest[Result], options: Options
     ) -> Reply[Result]: ...
 
@@ -308,7 +308,7 @@ class _DnsLookup:
         elsewhere = "" if self._datacenter == self._agent.config.datacenter else self._datacenter
         try:
             options = Options(elsewhere, "stale", token=self._agent.tokens.default)
-            return (await self._agent.request(query, options)).result
+            return (await self._agent.send_request(query, options)).result
         except RequestFailed as error:
             if str(error).endswith(NO_PATH):  # an RPC hop adds a prefix
                 raise NoSuchName from error

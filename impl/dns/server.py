@@ -67,17 +67,17 @@ class DnsServer:
         self, message: bytes, client: Address, transport: asyncio.DatagramTransport
     ) -> None:
         try:
-            answer = await self._build_response(message, client[0], stream=False)
+            answer = await self._build_response(message, client[0], is_tcp=False)
         finally:
             self._in_progress -= 1
         if answer is not None and not transport.is_closing():
             transport.sendto(answer, client)
 
-    async def _build_response(self, message: bytes, client: str, *, stream: bool) -> bytes | None:
+    async def _build_response(self, message: bytes, client: str, *, is_tcp: bool) -> bytes | None:
         from splitbrain.impl.dns.answers import answer_dns_query
 
         try:
-            return await answer_dns_query(self._agent, self._random, message, client=client, stream=stream)
+            return await answer_dns_query(self._agent, self._random, message, client=client, is_tcp=is_tcp)
         except Exception:
             log.exception("internal error while answering %s", message.hex())
             return None
@@ -99,7 +99,7 @@ class DnsServer:
                 async with asyncio.timeout(IDLE_SECONDS):
                     size = int.from_bytes(await reader.readexactly(2))
                     message = await reader.readexactly(size)
-                answer = await self._build_response(message, client, stream=True)
+                answer = await self._build_response(message, client, is_tcp=True)
                 if answer is None or writer.is_closing():  # uvloop raises on a write to a closed transport
                     return
                 writer.write(len(answer).to_bytes(2) + answer)

@@ -45,8 +45,8 @@ async def _get_agent_info(exchange: Exchange) -> Response:
                 "SerfPortLAN": config.serf_lan_port,
                 "ServerPort": config.server_port,
             },
-            "Member": _member_to_json(exchange.agent.local_member()),
-            "Stats": exchange.agent.stats(),
+            "Member": _member_to_json(exchange.agent.get_local_member()),
+            "Stats": exchange.agent.collect_stats(),
             "Meta": {},
         }
     )
@@ -55,9 +55,9 @@ async def _get_agent_info(exchange: Exchange) -> Response:
 async def _list_members(exchange: Exchange) -> Response:
     """List the members of the LAN pool, or with `?wan` those of the WAN pool."""
     agent, authority = exchange.agent, await exchange.resolve_token()
-    members = agent.members()
+    members = agent.list_members()
     if "wan" in exchange.parameters:  # only servers are in the WAN pool
-        members = agent.wan.members() if agent.wan else []
+        members = agent.wan.list_members() if agent.wan else []
     seen = [member for member in members if authority.is_allowed(Access.READ, "node", member.name)]
     return exchange.respond_with_json(
         [_member_to_json(member) for member in seen],
@@ -87,7 +87,7 @@ async def _reload_config(exchange: Exchange) -> Response:
 
     The response lists the changed settings that need a restart. Consul's response has no such list.
     """
-    waiting = await exchange.agent.reload()
+    waiting = await exchange.agent.reload_config()
     await exchange.agent.local.wait_for_sync()
     return exchange.respond_with_json({"AfterRestart": waiting})
 

@@ -115,7 +115,7 @@ class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        row = (await exchange.request(GetClusterSettings())).result
+        row = (await exchange.send_request(GetClusterSettings())).result
         autopilot = row.autopilot
         return exchange.respond_with_json(
             _AutopilotJson(
@@ -145,7 +145,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
         raise HttpError(400, f"Error parsing autopilot configuration: {error}") from None
     text = exchange.parameters.get("cas")
     index = None if text is None else parse_unsigned(text, f"Error parsing cas value: {text}")
-    return exchange.respond_with_json(await exchange.apply(ConfigureAutopilot(autopilot, index)))
+    return exchange.respond_with_json(await exchange.apply_command(ConfigureAutopilot(autopilot, index)))
 
 
 FEATURE = Feature(

@@ -118,11 +118,13 @@ async def send_coordinate_updates(agent: Agent, ports: Ports) -> None:
     """Send this agent's coordinate to the leader periodically, until cancelled."""
     config = agent.config
     while not config.disable_coordinates:
-        pause_ns = max(UPDATE_INTERVAL_NS_MIN, len(agent.members()) * SECOND_NS // UPDATES_PER_SECOND)
+        pause_ns = max(UPDATE_INTERVAL_NS_MIN, len(agent.list_members()) * SECOND_NS // UPDATES_PER_SECOND)
         await ports.clock.sleep(pause_ns + ports.random.randrange(pause_ns))
         try:
-            options = Options(token=agent.tokens.agent)
-            await agent.request(UpdateCoordinate(NodeCoordinate(config.node_name, agent.coordinate)), options)
+            options = Options(token=agent.tokens.agent_token)
+            await agent.send_request(
+                UpdateCoordinate(NodeCoordinate(config.node_name, agent.coordinate)), options
+            )
         except RequestFailed as error:
             log.debug("cannot send this node's coordinate to the leader: %s", error)
 
@@ -155,7 +157,7 @@ def _coordinate_to_json(place: NodeCoordinate) -> dict[str, Any]:
 
 
 async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
-    found = (await exchange.request(ListWanCoordinates(), at_once=True)).result
+    found = (await exchange.send_request(ListWanCoordinates(), non_blocking=True)).result
     return exchange.respond_with_json(
         [
             {
@@ -169,7 +171,7 @@ async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
 
 
 async def _list_node_coordinates(exchange: Exchange) -> Response:
-    reply = await exchange.request(ListCoordinates())
+    reply = await exchange.send_request(ListCoordinates())
     return await exchange.respond_with_list(
         reply.result if _is_request_for_default_segment(exchange) else [],
         _coordinate_to_json,
@@ -179,7 +181,7 @@ async def _list_node_coordinates(exchange: Exchange) -> Response:
 
 async def _get_node_coordinate(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
-    reply = await exchange.request(GetCoordinate(name))
+    reply = await exchange.send_request(GetCoordinate(name))
     if reply.result is None or not _is_request_for_default_segment(exchange):
         return Response(404, make_query_headers(reply))
     return exchange.respond_with_json(
@@ -196,7 +198,7 @@ async def _update_coordinate(exchange: Exchange) -> Response:
     given = await body.read_json_body(exchange, CoordinateBody)
     if given.segment:
         raise HttpError(400, f"Segment {given.segment!r}: there are no network segments")
-    await exchange.request(UpdateCoordinate(NodeCoordinate(given.node, given.coord)), at_once=True)
+    await exchange.send_request(UpdateCoordinate(NodeCoordinate(given.node, given.coord)), non_blocking=True)
     return Response(200)
 
 

@@ -12,11 +12,11 @@ class ListDatacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDa
     """A request for all known datacenters: the responding server's own first, then the rest by distance."""
 
     async def execute(self, server: ServerContext) -> list[str]:
-        return [server.identity().datacenter, *server.datacenters()]
+        return [server.get_identity().datacenter, *server.list_other_datacenters()]
 
 
 async def _list_datacenters(exchange: Exchange) -> Response:
-    return exchange.respond_with_json((await exchange.request(ListDatacenters())).result)
+    return exchange.respond_with_json((await exchange.send_request(ListDatacenters())).result)
 
 
 FEATURE = Feature(

@@ -17,7 +17,7 @@ def collect_server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate
     Servers that have left are omitted. An unknown coordinate is None.
     """
     found: dict[str, dict[str, Coordinate | None]] = {}
-    for member in gossip.members():
+    for member in gossip.list_members():
         datacenter = member.tags.get("dc", "")
         if member.status != "left" and parse_server_tags(member, datacenter) is not None:
             node = member.name.removesuffix(f".{datacenter}")  # WAN names have this suffix

@@ -65,7 +65,7 @@ class EventBuffer:
         self._changed = asyncio.Event()
         """An asyncio event that is set and replaced whenever a user event is stored."""
 
-    def receive(self, received: gossip.UserEvent) -> None:
+    def add_gossip_event(self, received: gossip.UserEvent) -> None:
         """Store a gossip event if it is a valid, new user event whose filters match this agent."""
         if not received.name.startswith(PREFIX):
             return
@@ -167,7 +167,7 @@ async def _fire_event(exchange: Exchange) -> Response:
     payload = await exchange.read_body(PAYLOAD_BYTES_MAX)
     event = Event(exchange.agent.generate_uuid(), name, payload, **patterns, version=VERSION)
     try:
-        await exchange.request(FireEvent(name, msgspec.msgpack.encode(event)), at_once=True)
+        await exchange.send_request(FireEvent(name, msgspec.msgpack.encode(event)), non_blocking=True)
     # Like Consul, omit the details of a denial, and return 500 for an unknown token.
     except RequestFailed as error:
         if error.code is not FailureCode.DENIED:

@@ -44,7 +44,7 @@ class LeaderContext(Protocol):
         """The network coordinates that the leader has received but not yet replicated, by node name."""
         ...
 
-    def members(self) -> Sequence[Member]:
+    def list_members(self) -> Sequence[Member]:
         """Return the members of the LAN pool."""
         ...
 

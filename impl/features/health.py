@@ -31,7 +31,7 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
 
 
 async def _list_node_checks(exchange: Exchange) -> Response:
-    reply = await exchange.request(
+    reply = await exchange.send_request(
         catalog.GetNodeWithServicesAndChecks(catalog.parse_name_from_path(exchange, "node"))
     )
     checks = () if reply.result is None else reply.result.checks
@@ -42,7 +42,9 @@ async def _list_node_checks(exchange: Exchange) -> Response:
 
 async def _list_service_checks(exchange: Exchange) -> Response:
     """List the checks of a service on all nodes."""
-    reply = await exchange.request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service")))
+    reply = await exchange.send_request(
+        catalog.ListInstances(catalog.parse_name_from_path(exchange, "service"))
+    )
     instances = await catalog.filter_and_sort_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
     return await exchange.respond_with_filtered_list(own, catalog.check_to_json, *make_query_headers(reply))
@@ -52,7 +54,7 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
     state = exchange.path.decode(errors="replace")
     if not state:
         raise HttpError(400, "Missing check state")
-    reply = await exchange.request(ListChecksInState(state))
+    reply = await exchange.send_request(ListChecksInState(state))
     checks = await sort_by_distance(exchange, reply.result, attrgetter("node"))
     return await exchange.respond_with_filtered_list(
         checks, catalog.check_to_json, *make_query_headers(reply)
@@ -62,14 +64,16 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
 async def _list_instances(exchange: Exchange) -> Response:
     return await _respond_with_instances(
         exchange,
-        await exchange.request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service"))),
+        await exchange.send_request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service"))),
     )
 
 
 async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     return await _respond_with_instances(
         exchange,
-        await exchange.request(catalog.ListMeshEndpoints(catalog.parse_name_from_path(exchange, "service"))),
+        await exchange.send_request(
+            catalog.ListMeshEndpoints(catalog.parse_name_from_path(exchange, "service"))
+        ),
     )
 
 

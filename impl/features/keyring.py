@@ -67,16 +67,18 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
         return self.question != keys.LIST
 
     async def execute(self, server: ServerContext) -> list[PoolKeyringResult]:
-        datacenter = server.identity().datacenter
+        datacenter = server.get_identity().datacenter
         pools = server.pools[:1] if self.here_only else server.pools
         asked = [self._run_in_gossip_pool(pool, datacenter) for pool in reversed(pools)]
         if not self.here_only:
-            asked += [self._forward_to_datacenter(server, other) for other in server.datacenters()]
+            asked += [self._forward_to_datacenter(server, other) for other in server.list_other_datacenters()]
         return [ring for rings in await asyncio.gather(*asked) for ring in rings]
 
     async def _run_in_gossip_pool(self, pool: GossipPool, datacenter: str) -> list[PoolKeyringResult]:
         try:
-            answers = await pool.query(self.question, keys.encode_request(self.key), self.relay_factor)
+            answers = await pool.send_query_and_collect_responses(
+                self.question, keys.encode_request(self.key), self.relay_factor
+            )
         except PayloadTooLarge as too_large:
             raise RequestFailed(str(too_large)) from None
         installed: Counter[str] = Counter()
@@ -113,7 +115,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
         there = msgspec.structs.replace(self, here_only=True, options=DEFAULT)
         options = msgspec.structs.replace(self.options, datacenter=datacenter)
         try:
-            return (await server.request(there, options)).result
+            return (await server.send_request(there, options)).result
         except RequestFailed as error:
             if self.has_side_effects:  # the error may imply no effect, but the local pools were changed
                 text = f"{datacenter}: {error}; other datacenters may have made the change"
@@ -160,7 +162,7 @@ async def _handle_keyring_request(exchange: Exchange) -> Response:
         _parse_local_only_parameter(exchange, listing),
         Options(token=exchange.token),
     )
-    rings = (await exchange.request(operation, at_once=True)).result
+    rings = (await exchange.send_request(operation, non_blocking=True)).result
     complaint = _format_errors(rings)
     if complaint:
         raise RequestFailed(complaint)

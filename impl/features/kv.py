@@ -120,7 +120,7 @@ def list_keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list
     dropped. For example, with the prefix "a/" and the separator "/", "a/b/c" becomes "a/b/".
     """
     if not prefix:
-        return store[PAIRS].index, truncate_keys_at_separator(store[PAIRS].keys(), prefix, separator)
+        return store[PAIRS].index, truncate_keys_at_separator(store[PAIRS].list_keys(), prefix, separator)
     index, pairs = get_index_and_pairs_with_prefix(store, prefix)
     return index, truncate_keys_at_separator([pair.key for pair in pairs], prefix, separator)
 
@@ -339,7 +339,7 @@ class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
 
     def apply(self, store: Store, index: int) -> bool:
         tombstones = store[TOMBSTONES]
-        for tombstone in tombstones.rows():
+        for tombstone in tombstones.list_rows():
             if tombstone.index <= self.index:
                 tombstones.remove(index, tombstone.key)
         return True
@@ -399,7 +399,7 @@ async def _handle_kv_request(exchange: Exchange) -> Response:
     key = parse_key(exchange.path)
     if exchange.method == "GET":
         return await _handle_kv_get(exchange, key)
-    done = await exchange.apply(await _build_write_command(exchange, key))
+    done = await exchange.apply_command(await _build_write_command(exchange, key))
     if isinstance(done, str):
         raise RequestFailed(f"raft apply failed: {done}")
     return exchange.respond_with_json(done)
@@ -410,18 +410,18 @@ async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
     if "keys" in parameters:
         # Consul once misspelled this parameter, and still accepts both spellings.
         separator = parameters.get("separator", parameters.get("seperator", ""))
-        listed = await exchange.request(ListKeys(key, separator))
+        listed = await exchange.send_request(ListKeys(key, separator))
         if not listed.result and key:
             return Response(404, make_query_headers(listed))
         return exchange.respond_with_json(listed.result, *make_query_headers(listed))
     if "recurse" in parameters:
-        tree = await exchange.request(List(key))
+        tree = await exchange.send_request(List(key))
         if not tree.result:
             return Response(404, make_query_headers(tree))
         return await exchange.respond_with_list(tree.result, pair_to_json, *make_query_headers(tree))
     if not key:
         raise _make_missing_key_error()
-    reply = await exchange.request(Get(key))
+    reply = await exchange.send_request(Get(key))
     if reply.result is None:
         return Response(404, make_query_headers(reply))
     if "raw" in parameters:

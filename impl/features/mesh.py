@@ -50,7 +50,7 @@ async def _handle_config_entry_request(exchange: Exchange) -> Response:
         _validate_config_entry_kind(kind, 400)
         return exchange.respond_with_json(False if "cas" in exchange.parameters else {})
     _validate_config_entry_kind(kind, 500)
-    reply = await exchange.request(ListConfigEntries())
+    reply = await exchange.send_request(ListConfigEntries())
     if slash:
         raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *make_query_headers(reply))
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
@@ -113,12 +113,13 @@ async def _get_ca_roots(exchange: Exchange) -> Response:
     config = exchange.agent.config
     if not config.connect:
         raise HttpError(500, NO_CONNECT)
-    reply = await exchange.request(GetRootCertificate())
+    reply = await exchange.send_request(GetRootCertificate())
     if reply.result is None:
-        await exchange.request(
-            CreateRootCertificate(config.connect_cluster_id or exchange.agent.generate_uuid()), at_once=True
+        await exchange.send_request(
+            CreateRootCertificate(config.connect_cluster_id or exchange.agent.generate_uuid()),
+            non_blocking=True,
         )
-        reply = await exchange.request(GetRootCertificate())
+        reply = await exchange.send_request(GetRootCertificate())
     root = reply.result
     assert root is not None
     shown = _root_to_json(root, reply.index)
@@ -154,7 +155,7 @@ def _root_to_json(root: RootCertificate, index: int) -> dict[str, Any]:
 
 
 async def _respond_with_empty_gateway_list(exchange: Exchange) -> Response:
-    reply = await exchange.request(ListConfigEntries())
+    reply = await exchange.send_request(ListConfigEntries())
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 

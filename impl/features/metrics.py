@@ -47,7 +47,7 @@ def _read_runtime_gauges() -> dict[str, float]:
 
 
 def _list_sampled_metrics(exchange: Exchange) -> Iterator[Metric]:
-    for (name, values), sample in sorted(exchange.agent.samples.items()):
+    for (name, values), sample in sorted(exchange.agent.timing_samples.items()):
         texts = [value if isinstance(value, str) else _url_path_to_metric_label(value) for value in values]
         yield Metric(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
 
@@ -58,8 +58,8 @@ def _url_path_to_metric_label(path: bytes) -> str:
 
 
 async def _get_metrics(exchange: Exchange) -> Response:
-    gauges = {**exchange.agent.gauges(), **_read_runtime_gauges()}
-    counters = exchange.agent.counters()
+    gauges = {**exchange.agent.collect_gauges(), **_read_runtime_gauges()}
+    counters = exchange.agent.collect_counters()
     if exchange.parameters.get("format") == "prometheus":
         metrics = [
             *(("gauge", Metric(name, {}, value)) for name, value in sorted(gauges.items())),

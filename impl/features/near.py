@@ -67,6 +67,6 @@ async def sort_by_distance(
     away: dict[str, float] = {}
     for start in range(0, len(nodes), BATCH_SIZE):
         some = nodes[start : start + BATCH_SIZE]
-        found = (await exchange.request(GetDistances(near, some), at_once=True)).result
+        found = (await exchange.send_request(GetDistances(near, some), non_blocking=True)).result
         away |= zip(some, found, strict=False)
     return sorted(items, key=lambda item: away.get(node_of(item), inf))

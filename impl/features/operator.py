@@ -111,7 +111,7 @@ class TransferLeader(LeaderRequest[bool], frozen=True, tag="Operator.TransferLea
             raise RequestFailed(f"cannot find peer: {error}") from error
         except ProposalRefused as error:
             raise RequestFailed(str(error)) from error
-        await server.driver.wait_for_transfer()
+        await server.driver.wait_for_leadership_transfer()
         return server.core.role is not Role.LEADER
 
 
@@ -155,13 +155,13 @@ def compute_failure_tolerance(servers: Sequence[AutopilotServerHealth]) -> int:
 
 def _map_versions_by_node_id(exchange: Exchange) -> dict[str, str]:
     """Return each member's version, by node id."""
-    return {one.tags.get("id", ""): one.tags.get("build", "") for one in exchange.agent.members()}
+    return {one.tags.get("id", ""): one.tags.get("build", "") for one in exchange.agent.list_members()}
 
 
 async def _get_autopilot_health(exchange: Exchange) -> Response:
     """Return the servers' autopilot health, with status 429 if any is unhealthy."""
     servers, builds = (
-        (await exchange.request(GetServerHealth(), at_once=True)).result,
+        (await exchange.send_request(GetServerHealth(), non_blocking=True)).result,
         _map_versions_by_node_id(exchange),
     )
     shown = [
@@ -188,7 +188,7 @@ async def _get_autopilot_health(exchange: Exchange) -> Response:
 async def _get_autopilot_state(exchange: Exchange) -> Response:
     """Return the autopilot state, with the servers keyed by id."""
     servers, builds = (
-        (await exchange.request(GetServerHealth(), at_once=True)).result,
+        (await exchange.send_request(GetServerHealth(), non_blocking=True)).result,
         _map_versions_by_node_id(exchange),
     )
     shown = {
@@ -219,7 +219,7 @@ async def _get_autopilot_state(exchange: Exchange) -> Response:
 
 
 async def _get_raft_configuration(exchange: Exchange) -> Response:
-    peers = (await exchange.request(ListPeers(), at_once=True)).result
+    peers = (await exchange.send_request(ListPeers(), non_blocking=True)).result
     return exchange.respond_with_json({"Servers": peers, "Index": 0})
 
 
@@ -231,14 +231,14 @@ async def _remove_peer(exchange: Exchange) -> Response:
         raise HttpError(
             400, "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
         )
-    await exchange.request(RemovePeer(*given[0]), at_once=True)
+    await exchange.send_request(RemovePeer(*given[0]), non_blocking=True)
     return Response(200)
 
 
 async def _transfer_leader(exchange: Exchange) -> Response:
     peer = exchange.parameters.get("id") or None
     return exchange.respond_with_json(
-        {"Success": (await exchange.request(TransferLeader(peer), at_once=True)).result}
+        {"Success": (await exchange.send_request(TransferLeader(peer), non_blocking=True)).result}
     )
 
 

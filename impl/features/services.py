@@ -305,7 +305,7 @@ async def _register_service(exchange: Exchange) -> Response:
     alone = exchange.parameters.get("replace-existing-checks", "false") in ("", "true")
     service = given.to_service(config.node_name)
     authority = await exchange.resolve_token()
-    authority.require(WRITE, "service", service.name)
+    authority.require_access(WRITE, "service", service.name)
     _authorize_service_write(exchange, authority, service.id)
     token = given.token or exchange.client_supplied_token
     await exchange.agent.local.register_service(service, probes, token, alone=alone)
@@ -316,7 +316,7 @@ def _authorize_service_write(exchange: Exchange, authority: Authorizer, id_: str
     """Require write access to the local service with this id, if it exists. Raises PermissionDenied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
-        authority.require(WRITE, "service", known.name)
+        authority.require_access(WRITE, "service", known.name)
 
 
 def _authorize_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
@@ -326,9 +326,9 @@ def _authorize_check_write(exchange: Exchange, authority: Authorizer, id_: str) 
     """
     known = exchange.agent.local.checks.get(id_)
     if known is not None and known.service_name:
-        authority.require(WRITE, "service", known.service_name)
+        authority.require_access(WRITE, "service", known.service_name)
     elif known is not None:
-        authority.require(WRITE, "node", exchange.agent.config.node_name)
+        authority.require_access(WRITE, "node", exchange.agent.config.node_name)
 
 
 async def _respond_after_catalog_sync(exchange: Exchange) -> Response:
@@ -394,7 +394,7 @@ async def _authorize_and_get_service_json(exchange: Exchange, id_: str) -> dict[
     one = exchange.agent.local.services.get(id_)
     if one is None:
         raise HttpError(404, f"unknown service ID: {id_}")
-    (await exchange.resolve_token()).require(READ, "service", one.name)
+    (await exchange.resolve_token()).require_access(READ, "service", one.name)
     return _service_to_json(exchange, one)
 
 
@@ -458,7 +458,7 @@ async def _register_check(exchange: Exchange) -> Response:
     if probe.service_id:
         _authorize_service_write(exchange, authority, probe.service_id)
     else:
-        authority.require(WRITE, "node", exchange.agent.config.node_name)
+        authority.require_access(WRITE, "node", exchange.agent.config.node_name)
     _authorize_check_write(exchange, authority, probe.id)
     await known.add_check(probe, given.token or exchange.client_supplied_token)
     return await _respond_after_catalog_sync(exchange)
@@ -524,14 +524,14 @@ async def _get_service_health_by_id(exchange: Exchange) -> Response:
     if one is None:
         nothing = {"AggregatedStatus": CRITICAL, "Checks": None, "Service": None}
         return _make_health_response(exchange, 404, f"ServiceId {id_} not found", nothing)
-    (await exchange.resolve_token()).require(READ, "service", one.name)
+    (await exchange.resolve_token()).require_access(READ, "service", one.name)
     status, shown = _aggregate_service_health(exchange, one)
     return _make_health_response(exchange, SEVERITY[status], status, shown)
 
 
 async def _get_service_health_by_name(exchange: Exchange) -> Response:
     name = catalog.parse_name_from_path(exchange, "service")
-    (await exchange.resolve_token()).require(READ, "service", name)
+    (await exchange.resolve_token()).require_access(READ, "service", name)
     found = [
         _aggregate_service_health(exchange, one)
         for one in exchange.agent.local.services.values()

@@ -170,7 +170,7 @@ class Renew(LeaderRequest[Session | None], frozen=True, tag="Session.Renew"):
     async def execute(self, server: ServerContext) -> Session | None:
         driver = server.driver
         if not driver.has_lease():  # this leader may be deposed, or may not have caught up yet
-            await driver.read_barrier()
+            await driver.wait_for_read_barrier()
         session = driver.machine.store[SESSIONS].get(self.id)
         if session is None or driver.session_renewals.get(self.id) == ENDING:
             return None
@@ -320,38 +320,38 @@ async def _create_session(exchange: Exchange) -> Response:
     config = exchange.agent.config
     given = await body.read_json_body(exchange, SessionBody, optional=True)
     session = given.to_session(exchange.agent.generate_uuid(), config.node_name, config.session_ttl_ns_min)
-    failure = await exchange.apply(Create(session))
+    failure = await exchange.apply_command(Create(session))
     if failure:
         raise RequestFailed(f"apply failed: {failure}")
     return exchange.respond_with_json({"ID": session.id})
 
 
 async def _destroy_session(exchange: Exchange) -> Response:
-    return exchange.respond_with_json(await exchange.apply(Destroy(_parse_session_id(exchange))))
+    return exchange.respond_with_json(await exchange.apply_command(Destroy(_parse_session_id(exchange))))
 
 
 async def _renew_session(exchange: Exchange) -> Response:
     id_ = _parse_session_id(exchange)
-    session = (await exchange.request(Renew(id_), at_once=True)).result
+    session = (await exchange.send_request(Renew(id_), non_blocking=True)).result
     if session is None:
         raise HttpError(404, f"Session id '{id_}' not found")
     return exchange.respond_with_json([session_to_json(session)])
 
 
 async def _get_session(exchange: Exchange) -> Response:
-    reply = await exchange.request(Get(_parse_session_id(exchange)))
+    reply = await exchange.send_request(Get(_parse_session_id(exchange)))
     return exchange.respond_with_json(
         [] if reply.result is None else [session_to_json(reply.result)], *make_query_headers(reply)
     )
 
 
 async def _list_sessions(exchange: Exchange) -> Response:
-    reply = await exchange.request(List())
+    reply = await exchange.send_request(List())
     return await exchange.respond_with_list(reply.result, session_to_json, *make_query_headers(reply))
 
 
 async def _list_sessions_for_node(exchange: Exchange) -> Response:
-    reply = await exchange.request(List(catalog.parse_name_from_path(exchange, "node")))
+    reply = await exchange.send_request(List(catalog.parse_name_from_path(exchange, "node")))
     return await exchange.respond_with_list(reply.result, session_to_json, *make_query_headers(reply))
 
 

@@ -95,7 +95,7 @@ async def _take_snapshot(server: ServerContext) -> SavedSnapshot:
     index = view.last_applied
     servers = tuple((one.id, one.address) for one in core.configuration.servers)
     meta = ArchiveMetadata(index, core.term_at(index), server.wall_ns(), servers)
-    contact_ms = (driver.leader_contact_age_ns() or 0) // 1_000_000
+    contact_ms = (driver.get_time_since_leader_contact_ns() or 0) // 1_000_000
     return SavedSnapshot(await pack_archive(meta, view.encode_chunks()), index, contact_ms)
 
 
@@ -105,7 +105,7 @@ class TakeSnapshot(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
     async def execute(self, server: ServerContext) -> SavedSnapshot:
-        await server.driver.read_barrier()
+        await server.driver.wait_for_read_barrier()
         return await _take_snapshot(server)
 
 
@@ -170,7 +170,7 @@ class RestoreSnapshot(IncrementalCommand[str], frozen=True, tag="restore-snapsho
     restore: str
     parts: int
 
-    def prepare(self, store: Store, index: int) -> Iterator[None]:
+    def prepare_in_steps(self, store: Store, index: int) -> Iterator[None]:
         schemas = [table.schema for table in store.tables if table.schema is not PARTS]
         ready = _DecodedSnapshotState(index, {schema.name: {} for schema in schemas}, {})
         parts = store[PARTS].list_rows_with_prefix(f"{self.restore}/")
@@ -189,7 +189,7 @@ class RestoreSnapshot(IncrementalCommand[str], frozen=True, tag="restore-snapsho
 
     def apply(self, store: Store, index: int) -> str:
         if store.prepared is None or store.prepared.index != index:
-            for _ in self.prepare(store, index):
+            for _ in self.prepare_in_steps(store, index):
                 pass
         ready, store.prepared = store.prepared, None
         store[PARTS].remove_rows_with_prefix(index, f"{self.restore}/")
@@ -293,17 +293,22 @@ async def discard_abandoned_restores(leader: LeaderContext) -> None:
 
 async def _handle_save_request(exchange: Exchange) -> Response:
     stale = "stale" in exchange.parameters
-    taken = (await exchange.request(TakeStaleSnapshot() if stale else TakeSnapshot(), at_once=True)).result
+    taken = (
+        await exchange.send_request(TakeStaleSnapshot() if stale else TakeSnapshot(), non_blocking=True)
+    ).result
     headers = make_query_headers(Reply(taken, taken.index, True, taken.last_contact_ms))
     return Response(200, ((b"content-type", b"application/x-gzip"), *headers), taken.archive)
 
 
 async def _handle_restore_request(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
-    await exchange.request(CheckRestoreIsAllowed(), at_once=True)
+    await exchange.send_request(CheckRestoreIsAllowed(), non_blocking=True)
     agent = exchange.agent
     await restore_from_archive(
-        await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.generate_uuid(), exchange.apply
+        await exchange.read_body(ARCHIVE_BYTES_MAX),
+        agent.tables,
+        agent.generate_uuid(),
+        exchange.apply_command,
     )
     return Response(200)
 

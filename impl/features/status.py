@@ -29,11 +29,11 @@ class ListPeerAddresses(ServerRequest[list[str]], frozen=True, tag="Status.Peers
 
 
 async def _get_leader(exchange: Exchange) -> Response:
-    return exchange.respond_with_json((await exchange.request(GetLeaderAddress())).result)
+    return exchange.respond_with_json((await exchange.send_request(GetLeaderAddress())).result)
 
 
 async def _list_peers(exchange: Exchange) -> Response:
-    return exchange.respond_with_json((await exchange.request(ListPeerAddresses())).result)
+    return exchange.respond_with_json((await exchange.send_request(ListPeerAddresses())).result)
 
 
 FEATURE = Feature(

@@ -401,7 +401,7 @@ async def _handle_txn_request(exchange: Exchange) -> Response:
     if failures:
         return _make_outcome_response(exchange, TransactionResult(failures=failures))
     if is_read_only(operations):
-        reply = await exchange.request(ReadOnlyTransaction(operations), at_once=True)
+        reply = await exchange.send_request(ReadOnlyTransaction(operations), non_blocking=True)
         about = {
             "Index": reply.index,
             "LastContact": reply.last_contact_ms,
@@ -413,7 +413,7 @@ async def _handle_txn_request(exchange: Exchange) -> Response:
         }
         response = _make_outcome_response(exchange, reply.result, about)
         return response._replace(headers=(*response.headers, *make_freshness_headers(reply)))
-    return _make_outcome_response(exchange, await exchange.apply(Transaction(operations)))
+    return _make_outcome_response(exchange, await exchange.apply_command(Transaction(operations)))
 
 
 async def _read_body(exchange: Exchange) -> bytes:

@@ -60,21 +60,21 @@ class CountRemoteUsage(ServerRequest[dict[str, ServiceUsage]], frozen=True, tag=
 
     async def execute(self, server: ServerContext) -> dict[str, ServiceUsage]:
         found = {}
-        for datacenter in server.datacenters():
+        for datacenter in server.list_other_datacenters():
             try:
                 there = msgspec.structs.replace(self.options, datacenter=datacenter)
-                found[datacenter] = (await server.request(CountLocalUsage(), there)).result
+                found[datacenter] = (await server.send_request(CountLocalUsage(), there)).result
             except RequestFailed as error:
                 log.warning("the usage of datacenter %s is not known: %s", datacenter, error)
         return found
 
 
 async def _get_usage(exchange: Exchange) -> Response:
-    reply = await exchange.request(CountLocalUsage())
+    reply = await exchange.send_request(CountLocalUsage())
     found = {exchange.datacenter: reply.result}
     if "global" in exchange.parameters:
         found |= (
-            await exchange.request(CountRemoteUsage(Options(token=exchange.token)), at_once=True)
+            await exchange.send_request(CountRemoteUsage(Options(token=exchange.token)), non_blocking=True)
         ).result
     return exchange.respond_with_json({"Usage": found}, *make_query_headers(reply))
 

@@ -108,7 +108,7 @@ class Memberlist(Swim):
         return self._timers.deadline_ns
 
     @property
-    def open_streams(self) -> Collection[int]:
+    def pending_stream_tokens(self) -> Collection[int]:
         """The `OpenStream.token` of each outgoing TCP exchange whose outcome the caller has yet to report
         with `on_stream_reply` or `on_stream_failed`."""
         return self._streams.keys()
@@ -237,7 +237,7 @@ class Memberlist(Swim):
 
     def _start_probe(self) -> None:
         target = self._table.pick_next_probe_target(
-            lambda node: node is not self._me and not node.is_gone, self._now
+            lambda node: node is not self._me and not node.is_dead_or_left, self._now
         )
         if target is None:
             return
@@ -392,7 +392,7 @@ class Memberlist(Swim):
         """
         name = update.node if isinstance(update, wire.Alive) else update.name
         known = self._table.get(name)
-        if known is None or known is self._me or known.is_gone or known.meta == update.meta:
+        if known is None or known is self._me or known.is_dead_or_left or known.meta == update.meta:
             return
         if known.address == wire.unpack_address(update.address, update.port):
             self._handle_dead_update(wire.Dead(known.incarnation, name, self.name))

@@ -142,14 +142,14 @@ class SerfMembership(Memberlist):
         changed_tags = {}
         for name, meta in alive:
             known = self._table.get(name)
-            if known is None or known.is_gone or known.meta != meta:
+            if known is None or known.is_dead_or_left or known.meta != meta:
                 try:
                     changed_tags[name] = serf_messages.decode_tags(meta)
                 except MalformedMessage:
                     changed_tags[name] = {}
         return self.reject_members(changed_tags) if changed_tags else {}
 
-    def members(self) -> list[Member]:
+    def list_members(self) -> list[Member]:
         """Return all known members, including this agent, sorted by name."""
         return [self._make_member(self._records[name]) for name in sorted(self._records)]
 
@@ -503,3 +503,6 @@ class SerfMembership(Memberlist):
         on_done: Callable[[], None] | None = None,
     ) -> None:
         queue.add(wire.encode(wire.UserMessage(serf_messages.encode(message))), on_done=on_done)
+
+    # The name of earlier releases, whose simulated pool hands out this class.
+    members = list_members

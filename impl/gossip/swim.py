@@ -226,7 +226,7 @@ class Swim:
                     pending.suspicion.deadline_ns, partial(self._on_suspicion_timeout, node)
                 )
             return
-        if node.is_gone:
+        if node.is_dead_or_left:
             return
         self._broadcast(update)
         self._table.set_state(node, SUSPECT, self._now)
@@ -266,7 +266,7 @@ class Swim:
         node = self._table.get_mutable(node)
         self._cancel_suspicion(node)
         node.incarnation = update.incarnation
-        if node.is_gone:
+        if node.is_dead_or_left:
             return
         self._broadcast(update)
         left = update.accuser == update.node
@@ -287,7 +287,7 @@ class Swim:
     def _refute_accusation(self, accused_incarnation: int) -> None:
         """Refute the claim that this node is suspect or dead, by broadcasting an alive update with an
         incarnation above `accused_incarnation`. Also worsen this node's `health_score` by one."""
-        self._raise_incarnation(accused_incarnation)
+        self._increase_own_incarnation(accused_incarnation)
         self._adjust_health_score(1)
         self._broadcast_alive()
 
@@ -301,12 +301,12 @@ class Swim:
         me = self._me
         return Alive(me.incarnation, me.name, me.address_bytes, me.port, me.meta, me.versions)
 
-    def _raise_incarnation(self, above: int = 0) -> None:
+    def _increase_own_incarnation(self, above: int = 0) -> None:
         self._me.incarnation = min(max(self._me.incarnation, above) + 1, INCARNATION_MAX)
 
     def _set_and_broadcast_metadata(self, meta: bytes) -> None:
         self._me.meta = meta
-        self._raise_incarnation()
+        self._increase_own_incarnation()
         self._broadcast_alive()
 
     def _adjust_health_score(self, delta: int) -> None:

@@ -41,7 +41,7 @@ class Node:
     _wire_state: NodeState | None = None
 
     @property
-    def is_gone(self) -> bool:
+    def is_dead_or_left(self) -> bool:
         return self.state in (DEAD, LEFT)
 
     def set_address(self, address_bytes: bytes, port: int) -> None:
@@ -128,14 +128,14 @@ class NodeTable:
         place = self._random.randrange(len(self._order) or 1)
         self._order.append(node)
         self._order[place], self._order[-1] = self._order[-1], self._order[place]
-        self._live += not node.is_gone
+        self._live += not node.is_dead_or_left
 
     def set_state(self, node: Node, state: MemberState, now_ns: int) -> None:
         """Set a node's state. All state changes must use this method, which maintains the count of live
         nodes."""
-        was_gone = node.is_gone
+        was_gone = node.is_dead_or_left
         node.state, node.changed_ns = state, now_ns
-        self._live += was_gone - node.is_gone
+        self._live += was_gone - node.is_dead_or_left
 
     def pick_next_probe_target(self, wanted: Callable[[Node], bool], now_ns: int) -> Node | None:
         """Return the next node in probe order that satisfies `wanted`, or None if a whole round has none."""

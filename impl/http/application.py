@@ -59,7 +59,7 @@ class Application:
         began_ns = self._agent.now_ns()
         await self._serve_request(scope, receive, send)
         taken_ms = (self._agent.now_ns() - began_ns) / 1e6
-        self._agent.samples["api.http", (scope["method"], scope.get("pattern", b""))].add(taken_ms)
+        self._agent.timing_samples["api.http", (scope["method"], scope.get("pattern", b""))].add(taken_ms)
 
     async def _serve_request(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
         path: bytes = scope["raw_path"]

@@ -1,7 +1,7 @@
 """`Exchange`, the handlers' view of one HTTP request. It deals with the common parameters and headers.
 
 async def get(exchange: Exchange) -> Response:
-    reply = await exchange.request(Get(parse_key(exchange.path)))
+    reply = await exchange.send_request(Get(parse_key(exchange.path)))
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 """
 
@@ -108,23 +108,26 @@ class Exchange(NamedTuple):
 
     # --- Requests to the cluster
 
-    async def request(
-        self, request: Query[Result] | ServerRequest[Result] | LeaderRequest[Result], *, at_once: bool = False
+    async def send_request(
+        self,
+        request: Query[Result] | ServerRequest[Result] | LeaderRequest[Result],
+        *,
+        non_blocking: bool = False,
     ) -> Reply[Result]:
         """Send a request to the cluster with this HTTP request's options, and return the reply.
 
-        With `at_once`, `?index` is ignored and the request never blocks. Raises RequestFailed,
+        With `non_blocking`, `?index` is ignored and the request never blocks. Raises RequestFailed,
         ClientDisconnected or HttpError.
         """
         options = self.options
         if not options.min_index:
-            return await self.agent.request(request, options)
-        if at_once:
-            return await self.agent.request(request, msgspec.structs.replace(options, min_index=0))
+            return await self.agent.send_request(request, options)
+        if non_blocking:
+            return await self.agent.send_request(request, msgspec.structs.replace(options, min_index=0))
         limits = self.agent.config.http
         wait_ns = min(options.wait_ns or limits.default_wait_ns, limits.wait_ns_max)
         options = msgspec.structs.replace(options, wait_ns=wait_ns)
-        return await self.await_while_connected(self.agent.request(request, options))
+        return await self.await_while_connected(self.agent.send_request(request, options))
 
     async def await_while_connected(self, work: Awaitable[Result]) -> Result:
         """Await `work`. If the client disconnects first, cancel it and raise ClientDisconnected."""
@@ -143,7 +146,7 @@ class Exchange(NamedTuple):
         while (await self.receive())["type"] != "http.disconnect":
             pass
 
-    async def apply(self, command: Command[Result], datacenter: str = "") -> Result:
+    async def apply_command(self, command: Command[Result], datacenter: str = "") -> Result:
         """Send a write command to the cluster, and return its result once the leader has applied it.
 
         A nonempty `datacenter` overrides the `?dc` query parameter. Raises RequestFailed.
@@ -151,7 +154,7 @@ class Exchange(NamedTuple):
         options = self.options
         if datacenter:
             options = msgspec.structs.replace(options, datacenter=datacenter)
-        return (await self.agent.request(command, options)).result
+        return (await self.agent.send_request(command, options)).result
 
     # --- The request body and the response
 

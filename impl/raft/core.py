@@ -128,7 +128,7 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
         has the same term, and was lost otherwise. Raises NotLeader or LeadershipTransferInProgress.
         """
         self._now_ns = now_ns
-        self._check_may_propose()
+        self._raise_unless_accepting_proposals()
         return self._append_entry(EntryKind.COMMAND, data)
 
     def on_synced(self, batch: int, now_ns: int) -> None:

@@ -122,9 +122,9 @@ class Log:
         del self._entries[position:]
         self.last_index = first - 1
         self.last_term = self._entries[-1].term if self._entries else self.base_term
-        self._mark_unwritten_after(first - 1)
+        self._mark_entries_unpersisted_after(first - 1)
 
-    def reset(self, index: int, term: int, common_index: int) -> None:
+    def reset_to_snapshot(self, index: int, term: int, common_index: int) -> None:
         """Discard all entries, and continue after a snapshot that ends at `index` and `term`.
 
         `common_index` is the index up to which the old log is known to agree with the snapshot. Only entries
@@ -134,7 +134,7 @@ class Log:
         self.size = 0
         self.base_index = self.last_index = index
         self.base_term = self.last_term = term
-        self._mark_unwritten_after(common_index)
+        self._mark_entries_unpersisted_after(common_index)
         self.persisted_index = index
 
     def compact(self, index: int) -> None:
@@ -190,7 +190,7 @@ class Log:
         while syncing and syncing[0][0] <= batch:
             self.synced_index = syncing.popleft()[1]
 
-    def _mark_unwritten_after(self, index: int) -> None:
+    def _mark_entries_unpersisted_after(self, index: int) -> None:
         """Mark everything after `index` as not on disk, because those entries are being replaced.
 
         A write of the old entries that completes later does not count for the new ones.

@@ -198,6 +198,6 @@ class ConfigurationHistory:
         while len(self._history) > 1 and self._history[1][0] <= index:
             self._history.pop(0)
 
-    def reset(self, index: int, configuration: Configuration) -> None:
+    def reset_to_snapshot(self, index: int, configuration: Configuration) -> None:
         """Replace the history with the configuration of an installed snapshot."""
         self._history = [(index, configuration)]

@@ -43,8 +43,8 @@ class ReconfigurationMixin(ReplicationMixin):
         Raises NotLeader, LeadershipTransferInProgress or ConfigurationChangeRefused.
         """
         self._now_ns = now_ns
-        self._check_may_propose()
-        self._check_may_change_configuration()
+        self._raise_unless_accepting_proposals()
+        self._raise_unless_configuration_can_change()
         return self._append_configuration(apply_change(self.configuration, change))
 
     @property
@@ -58,11 +58,11 @@ class ReconfigurationMixin(ReplicationMixin):
         Raises the same errors as `propose_configuration`.
         """
         self._now_ns = now_ns
-        self._check_may_propose()
-        self._check_may_change_configuration()
+        self._raise_unless_accepting_proposals()
+        self._raise_unless_configuration_can_change()
         return self._append_configuration(self.configuration)
 
-    def _check_may_change_configuration(self) -> None:
+    def _raise_unless_configuration_can_change(self) -> None:
         """Raise ConfigurationChangeRefused if the previous membership change is not committed yet, or if the
         leader has not committed an entry of its own term.
 

@@ -122,7 +122,7 @@ class SnapshotMixin(TermMixin):
             return
         self._record_leader_contact(message.source)
         if message.index > self.commit_index:
-            if self._log_has_last_entry_of_snapshot(message):
+            if self._has_last_entry_of_snapshot(message):
                 self._advance_commit_index(message.index)
             else:
                 offset = self._assembly.add_chunk(message)
@@ -136,7 +136,7 @@ class SnapshotMixin(TermMixin):
                 self._install_snapshot(message, self._assembly.take_complete_snapshot())
         self._send_when_synced(AppendReply(self.id, message.source, self.term, False, self.commit_index))
 
-    def _log_has_last_entry_of_snapshot(self, message: InstallSnapshot) -> bool:
+    def _has_last_entry_of_snapshot(self, message: InstallSnapshot) -> bool:
         """Return whether the log has the snapshot's last entry (Figure 13, step 6).
 
         If so, the entries after it must stay: they may have been acknowledged and counted toward a commit.
@@ -147,7 +147,7 @@ class SnapshotMixin(TermMixin):
         """Discard the entire log and reset the state machine (Figure 13, steps 7 and 8)."""
         snapshot = Snapshot(message.index, message.index_term, message.configuration, data)
         self._snapshot = self._snapshot_received = snapshot
-        self._log.reset(snapshot.index, snapshot.term, self.commit_index)
+        self._log.reset_to_snapshot(snapshot.index, snapshot.term, self.commit_index)
         self.commit_index = self._applying_index = snapshot.index
-        self._configurations.reset(snapshot.index, snapshot.configuration)
+        self._configurations.reset_to_snapshot(snapshot.index, snapshot.configuration)
         self._switch_to_latest_configuration()

@@ -106,7 +106,7 @@ class TermMixin(RaftState):
             return True
         return self._now_ns - self.leader_contact_ns < self._config.heartbeat_timeout_ns
 
-    def _check_may_propose(self) -> None:
+    def _raise_unless_accepting_proposals(self) -> None:
         if self.role is not LEADER:
             raise NotLeader(self.leader)
         if self.transfer_target is not None:

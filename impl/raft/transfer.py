@@ -22,7 +22,7 @@ class LeadershipTransferMixin(TermMixin):
         None. Raises NotLeader, LeadershipTransferInProgress or TransferRefused.
         """
         self._now_ns = now_ns
-        self._check_may_propose()
+        self._raise_unless_accepting_proposals()
         choice = [progress for progress in self._voting_progress if target in (None, progress.id)]
         if not choice:
             raise TransferRefused(

@@ -127,12 +127,12 @@ class Agent:
         """The WAN pool. None on a client agent, and on a server whose WAN port is disabled."""
         self._guard = None
         if config.acl.enabled:
-            self._guard = AclGuard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
+            self._guard = AclGuard(config, ports, self.tokens, self.send_request, BETWEEN_SERVERS)
             self._router.guard = self._guard
         self._pool.gossip.reject_members = self._find_reasons_to_reject_members
-        self.local = LocalState(config, ports, self.request, self.members, self.tokens)
+        self.local = LocalState(config, ports, self.send_request, self.list_members, self.tokens)
         self.events = EventBuffer(config.node_name, self.local)
-        self.reload: Callable[[], Awaitable[Sequence[str]]] = _skip_config_reload
+        self.reload_config: Callable[[], Awaitable[Sequence[str]]] = _skip_config_reload
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
         RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
@@ -229,15 +229,18 @@ class Agent:
         self._router.become_server(self._driver, founder, self._pool)
         duties = DUTIES
         if self._guard is not None:
-            self._guard.use_store_if_primary_datacenter(machine.store)
+            self._guard.enable_local_token_lookup_if_primary(machine.store)
             duties = (*DUTIES, self._guard.create_builtins_and_reap_tokens)
         self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._handle_rpc)
         await self._server_port.open()
         self._membership = RaftMembershipManager(
-            config, ports, self._driver, founder, self._router, self.members
+            config, ports, self._driver, founder, self._router, self.list_members
         )
         self._leadership = self._make_leadership(
-            self._driver, ports.clock, self.members, (self._membership.reconcile_raft_with_gossip, *duties)
+            self._driver,
+            ports.clock,
+            self.list_members,
+            (self._membership.reconcile_raft_with_gossip, *duties),
         )
         if config.serf_wan_port is not None:
             self.wan = WanPool(
@@ -245,7 +248,7 @@ class Agent:
                 ports,
                 self._gossip,
                 config.serf_wan_port,
-                self.members,
+                self.list_members,
                 lambda: get_cluster_settings(machine.store).id,
                 self._on_members_changed,
             )
@@ -333,14 +336,14 @@ class Agent:
 
     # --- Requests
 
-    async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
+    async def send_request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Handle a request locally or forward it to a server, and return the reply. Raises RequestFailed."""
         self._requests += 1
         self.limits.enforce_outgoing_limit(request)
         if self._driver is not None:
             self.limits.enforce_incoming_limit(request, self._driver.core.role)
         try:
-            return await self._router.request(request, options)
+            return await self._router.send_request(request, options)
         except RequestFailed:
             self._failures += 1
             raise
@@ -359,11 +362,11 @@ class Agent:
     def _list_pools(self) -> list[Pool]:
         return [self._pool] if self.wan is None else [self._pool, self.wan.pool]
 
-    def members(self) -> list[Member]:
+    def list_members(self) -> list[Member]:
         """Return the members of the LAN pool, sorted by name."""
-        return self._pool.gossip.members()
+        return self._pool.gossip.list_members()
 
-    def local_member(self) -> Member:
+    def get_local_member(self) -> Member:
         member = self._pool.gossip.get_member(self.config.node_name)
         assert member is not None
         return member
@@ -453,12 +456,12 @@ class Agent:
             is_peer = self.raft is not None and self.raft.configuration.get(server) is not None
             if is_peer and (why := describe_incompatibility(name, tags)):
                 self._router.incompatible[server] = why
-        return find_reasons_to_reject_members(candidates, self.members(), self.config.datacenter)
+        return find_reasons_to_reject_members(candidates, self.list_members(), self.config.datacenter)
 
     def _on_members_changed(self) -> None:
         servers = []
         failed = set()
-        for member in self.members():
+        for member in self.list_members():
             server = parse_server_tags(member, self.config.datacenter)
             if server is not None:
                 if member.status == "alive":
@@ -480,7 +483,7 @@ class Agent:
             self._leadership.on_members_changed()
 
     def _on_user_event(self, event: UserEvent) -> None:
-        self.events.receive(event)
+        self.events.add_gossip_event(event)
 
     async def _join_configured_addresses(self) -> None:
         config = self.config
@@ -497,7 +500,7 @@ class Agent:
     # --- Metrics
 
     @property
-    def samples(self) -> MetricAggregates:
+    def timing_samples(self) -> MetricAggregates:
         """The timing samples collected since the agent started."""
         if self._driver is not None:
             self._router.samples["raft.commitTime", ()] = self._driver.counts.commit_ms
@@ -506,12 +509,12 @@ class Agent:
     def now_ns(self) -> int:
         return self._ports.clock.monotonic_ns()
 
-    def stats(self) -> dict[str, dict[str, str]]:
+    def collect_stats(self) -> dict[str, dict[str, str]]:
         return telemetry.collect_stats(self, self._router, self._driver)
 
-    def gauges(self) -> dict[str, float]:
+    def collect_gauges(self) -> dict[str, float]:
         return telemetry.collect_gauges(self, self._router, self._driver)
 
-    def counters(self) -> dict[str, int]:
+    def collect_counters(self) -> dict[str, int]:
         own = {"consul.client.rpc": self._requests, "consul.client.rpc.failed": self._failures}
         return own | telemetry.collect_counters(self._router, self._driver) | self.limits.counters

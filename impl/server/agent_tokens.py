@@ -59,7 +59,7 @@ class AgentTokens:
         self._disk = disk
         self._api_tokens = _TokenOverrides()
         self._update_lock = asyncio.Lock()
-        if config.enable_token_persistence and FILE in disk.names():
+        if config.enable_token_persistence and FILE in disk.list_file_names():
             try:
                 self._api_tokens = msgspec.json.decode(disk.read(FILE), type=_TokenOverrides)
             except msgspec.MsgspecError as error:
@@ -81,12 +81,12 @@ class AgentTokens:
         return configured if overriding is None else overriding
 
     @property
-    def agent(self) -> str:
+    def agent_token(self) -> str:
         """The token for the agent's internal operations."""
         return self._get_effective_token("agent") or self.default
 
     @property
-    def agent_recovery(self) -> str:
+    def agent_recovery_token(self) -> str:
         return self._get_effective_token("agent_recovery")
 
     @property

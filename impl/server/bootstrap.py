@@ -95,7 +95,7 @@ class PaxosPrepare(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Pr
         return (
             await _get_bootstrapper(server)
             .require_matching_server_id(self.server)
-            .handle_promise_request(self.ballot)
+            .handle_prepare_request(self.ballot)
         )
 
 
@@ -151,7 +151,7 @@ class Bootstrapper:
         self._round = 0
         """The highest round that an acceptor has reported."""
         self._ledger = PaxosState()
-        if FILE in disk.names():
+        if FILE in disk.list_file_names():
             self._ledger = msgspec.msgpack.decode(disk.read(FILE), type=PaxosState)
 
     @property
@@ -175,7 +175,7 @@ class Bootstrapper:
         if self._ledger.founded is not None:
             await self.apply_decided_configuration(self._ledger.founded)
 
-    async def handle_promise_request(self, ballot: Ballot) -> PromiseResponse:
+    async def handle_prepare_request(self, ballot: Ballot) -> PromiseResponse:
         async with self._write_lock:
             if ballot > self._ledger.promised and self._is_ballot_within_round_limit(ballot):
                 await self._save_paxos_state(msgspec.structs.replace(self._ledger, promised=ballot))

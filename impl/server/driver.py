@@ -71,7 +71,7 @@ PROPOSAL_DELAY_NS_MAX = 50_000_000
 log = logging.getLogger("agent.raft")
 
 
-def compute_snapshot_stagger_delay_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
+def compute_time_until_snapshot_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
     """Return the time until this server's turn to snapshot a large state.
 
     Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
@@ -225,7 +225,7 @@ class Driver:
         self._schedule_core_step()
         return await future
 
-    async def read_barrier(self) -> None:
+    async def wait_for_read_barrier(self) -> None:
         """Wait until this server's state includes every write acknowledged before the call (Raft's read
         index).
 
@@ -242,7 +242,7 @@ class Driver:
         finally:
             self._reads.pop(number, None)
 
-    def leader_contact_age_ns(self) -> int | None:
+    def get_time_since_leader_contact_ns(self) -> int | None:
         """Return the time since the last contact with a leader: 0 on the leader, None if there never was one.
 
         A former leader counts the end of its leadership as a contact (hashicorp/raft: raft.go, runLeader).
@@ -274,7 +274,7 @@ class Driver:
         self._proposed[index] = (self.core.term, self._clock.monotonic_ns(), future)
         await future
 
-    def replicate_forced_configuration(self) -> None:
+    def replicate_recovery_configuration(self) -> None:
         """Replicate the configuration that an operator forced with `peers.json`. Raises ProposalRefused."""
         self.core.propose_current_configuration(self._clock.monotonic_ns())
         self._schedule_core_step()
@@ -285,7 +285,7 @@ class Driver:
         self.core.transfer_leadership(target, self._clock.monotonic_ns())
         self._schedule_core_step()
 
-    async def wait_for_transfer(self) -> None:
+    async def wait_for_leadership_transfer(self) -> None:
         """Wait until this server has stepped down or has abandoned the leadership transfer."""
         while self.core.role is Role.LEADER and self.core.transfer_target is not None:
             await self._clock.sleep(TRANSFER_POLL_NS)
@@ -382,10 +382,7 @@ class Driver:
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
             for entry in entries:
-                if (
-                    size >= APPLIED_BYTES_AT_ONCE
-                    or self._prepare_slow_command_incrementally(entry) is not None
-                ):
+                if size >= APPLIED_BYTES_AT_ONCE or self._prepare_incremental_command(entry) is not None:
                     break
                 self._apply_entry(entry)
                 at_once += 1
@@ -396,9 +393,9 @@ class Driver:
             self._backlog.extend(entries[at_once:])
             self._catching_up = self._loop.create_task(self._apply_deferred_entries())
 
-    def _prepare_slow_command_incrementally(self, entry: Entry) -> Iterator[None] | None:
+    def _prepare_incremental_command(self, entry: Entry) -> Iterator[None] | None:
         return (
-            self.machine.prepare_long_command(entry.index, entry.data)
+            self.machine.prepare_incremental_command(entry.index, entry.data)
             if entry.kind == EntryKind.COMMAND
             else None
         )
@@ -422,7 +419,7 @@ class Driver:
         entries = size = 0
         try:
             while self._backlog:
-                for _ in self._prepare_slow_command_incrementally(self._backlog[0]) or ():
+                for _ in self._prepare_incremental_command(self._backlog[0]) or ():
                     await asyncio.sleep(0)
                 if self.failed.done():
                     return
@@ -592,7 +589,7 @@ class Driver:
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
                 if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
                     await self._clock.sleep(
-                        compute_snapshot_stagger_delay_ns(
+                        compute_time_until_snapshot_turn_ns(
                             self.core.id, self.core.configuration, self._clock.wall_ns()
                         )
                     )

@@ -118,7 +118,7 @@ class AclGuard:
             Rule("node", "", True, Access.READ),
         )
 
-    def use_store_if_primary_datacenter(self, store: Store) -> None:
+    def enable_local_token_lookup_if_primary(self, store: Store) -> None:
         """Resolve tokens from this server's `store`, if this is the primary datacenter."""
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
@@ -168,7 +168,7 @@ class AclGuard:
         secret = secret or ANONYMOUS_SECRET
         if secret in ROOTS:
             raise RequestFailed("Cannot resolve root ACL")
-        recovery = self._tokens.agent_recovery
+        recovery = self._tokens.agent_recovery_token
         if recovery and hmac.compare_digest(secret.encode(), recovery.encode()):
             authority = Authorizer(self._recovery, False, f"agent-recovery:{self._config.node_name}")
             return lambda: authority

@@ -59,7 +59,7 @@ async def join_configured_addresses(
             )
         await clock.sleep(pause_ns)
         pause_ns = min(2 * pause_ns, interval_ns)
-        known = {member.address for member in pool.gossip.members()}
+        known = {member.address for member in pool.gossip.list_members()}
         tried = (found.get(address, address) for address in failed if address not in known)
         left = list(dict.fromkeys(address for address in tried if address in again))
 

@@ -36,11 +36,11 @@ class LeaderTaskSupervisor:
         self,
         driver: Driver,
         clock: Clock,
-        members: Callable[[], Sequence[Member]],
+        list_members: Callable[[], Sequence[Member]],
         duties: Iterable[Duty],
     ) -> None:
         self.clock = clock
-        self.members = members
+        self.list_members = list_members
         self._members_changed = asyncio.Event()
         self._driver = driver
         self._duties = tuple(duties)
@@ -92,7 +92,7 @@ class LeaderTaskSupervisor:
         while True:
             await self._wait_for_leadership_change(leads=True)
             try:
-                await self._driver.read_barrier()  # an entry of this term is committed, and applied
+                await self._driver.wait_for_read_barrier()  # an entry of this term is committed, and applied
             except ProposalRefused:
                 await self.clock.sleep(RETRY_NS)
                 continue

@@ -359,7 +359,7 @@ class LocalState:
 
     def _restore_registrations(self) -> None:
         kept = _SavedRegistrations()
-        if FILE in self._ports.disk.names():
+        if FILE in self._ports.disk.list_file_names():
             try:
                 kept = msgspec.msgpack.decode(self._ports.disk.read(FILE), type=_SavedRegistrations)
             except msgspec.MsgspecError as error:
@@ -405,7 +405,7 @@ class LocalState:
 
         Raises RequestFailed.
         """
-        options = Options(token=self._tokens.agent if token is None else token)
+        options = Options(token=self._tokens.agent_token if token is None else token)
         tries = 0
         while True:
             try:

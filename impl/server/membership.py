@@ -71,7 +71,7 @@ class IdentifyServer(ServerRequest[ServerIdentity], frozen=True, tag="Membership
     """The leader's cluster id, so that a server of another cluster logs the conflict; "" to log nothing."""
 
     async def execute(self, server: ServerContext) -> ServerIdentity:
-        identity = server.identity()
+        identity = server.get_identity()
         if self.cluster and identity.cluster not in ("", self.cluster):
             log.error(
                 "another cluster (%s) tried to add this server, which belongs to %s",
@@ -191,7 +191,7 @@ class RaftMembershipManager:
             # A lost server may return with entries that the recovery discarded. A new id keeps it out.
             await leader.apply(AssignClusterId(name, self._config.server_stabilization_ns, forced))
         if forced:
-            self._driver.replicate_forced_configuration()
+            self._driver.replicate_recovery_configuration()
         while True:
             change = await self._choose_configuration_change(leader)
             if change is not None:
@@ -324,7 +324,7 @@ class RaftMembershipManager:
         except ProposalRefused as error:
             log.warning("cannot hand over leadership: %s", error)
             return
-        await self._driver.wait_for_transfer()
+        await self._driver.wait_for_leadership_transfer()
         if core.role is Role.LEADER:
             log.warning("no server took over leadership: there is no leader until the next election")
 

@@ -134,7 +134,9 @@ class Pool:
         self.gossip.send_user_event(name, payload, False, self.now_ns())
         self.process_effects()
 
-    async def query(self, name: str, payload: bytes, relay_factor: int) -> QueryResult:
+    async def send_query_and_collect_responses(
+        self, name: str, payload: bytes, relay_factor: int
+    ) -> QueryResult:
         """Send a Serf query to all members, and return the responses that arrive in time. Raises TooLarge."""
         question = self.gossip.send_query(name, payload, relay_factor, self.now_ns())
         future: asyncio.Future[QueryResult] = asyncio.get_running_loop().create_future()

@@ -100,10 +100,10 @@ class QueryExecutor:
                 pass
             case "default":
                 if not self._driver.has_lease():
-                    await self._driver.read_barrier()  # this leader is new, or may be partitioned
+                    await self._driver.wait_for_read_barrier()  # this leader is new, or may be partitioned
             case "consistent":
-                await self._driver.read_barrier()
+                await self._driver.wait_for_read_barrier()
 
     def _make_reply(self, index: int, result: Result) -> Reply[Result]:
-        contact_ms = (self._driver.leader_contact_age_ns() or 0) // 1_000_000
+        contact_ms = (self._driver.get_time_since_leader_contact_ns() or 0) // 1_000_000
         return Reply(result, max(index, 1), self._driver.core.leader is not None, contact_ms)

@@ -75,10 +75,10 @@ async def apply_peers_file_recovery(disk: Disk, restored: RestoredState) -> Reco
     If the disk has a `peers.json`, its content is saved as `SAVED_FILE` and the file is removed. Otherwise an
     earlier recovery is read from `SAVED_FILE`. `restored` is the Raft state from the disk.
     """
-    if FILE in disk.names():
+    if FILE in disk.list_file_names():
         configuration = _parse_peers(disk.read(FILE))
         recovery = Recovery(compute_first_term_of_era(configuration, restored.hard_state.term), configuration)
-        if SAVED_FILE in disk.names():
+        if SAVED_FILE in disk.list_file_names():
             before = msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
             if (
                 before.configuration == configuration
@@ -95,6 +95,6 @@ async def apply_peers_file_recovery(disk: Disk, restored: RestoredState) -> Reco
             ", ".join(server.address for server in recovery.configuration.servers),
         )
         return recovery
-    if SAVED_FILE in disk.names():
+    if SAVED_FILE in disk.list_file_names():
         return msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
     return None

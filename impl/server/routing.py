@@ -159,7 +159,7 @@ class Router:
     def close(self) -> None:
         self._clients.close()
 
-    async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
+    async def send_request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Route a request and return its reply. Raises RequestFailed with Consul's error text."""
         self.requests += 1
         if self.guard is not None and self._config.server:
@@ -176,7 +176,7 @@ class Router:
         if options.crossed and self._is_for_other_datacenter(options):
             raise RequestFailed(NO_PATH)
         if not forwarded:
-            return await self.request(request, options)
+            return await self.send_request(request, options)
         try:
             return await self._handle_request_as_server(request, options, forwarded=True)
         except _RetryableError as error:
@@ -276,10 +276,10 @@ class Router:
     def gossip(self) -> Gossip:
         return self.pools[-1].gossip
 
-    def datacenters(self) -> Sequence[str]:
+    def list_other_datacenters(self) -> Sequence[str]:
         return list_datacenters_by_distance(self.gossip, self._config.datacenter)
 
-    def identity(self) -> ServerIdentity:
+    def get_identity(self) -> ServerIdentity:
         """Return this server's id, datacenter, cluster id, Raft peers and era (see `impl.raft.terms`)."""
         assert self._driver is not None
         name = get_cluster_settings(self._driver.machine.store).id
@@ -296,7 +296,9 @@ class Router:
             if isinstance(request, Query):
                 # A server that has never heard from a leader cannot tell how stale its state is.
                 stale = options.consistency == "stale"
-                if core.leader == core.id or (stale and self._driver.leader_contact_age_ns() is not None):
+                if core.leader == core.id or (
+                    stale and self._driver.get_time_since_leader_contact_ns() is not None
+                ):
                     if guard is None:
                         return await self._queries.execute(request, options)
                     seen = await guard.wrap_query_with_acl_filter(request, options, store)

@@ -91,7 +91,7 @@ class ServerPort:
 
     def attach_protocol_handler(self, connection: _Connection, kind: int) -> None:
         """Attach the Raft or RPC handler to a connection, according to its protocol byte `kind`."""
-        is_server = self._has_server_rights(connection)
+        is_server = self._is_peer_authorized_as_server(connection)
         if kind == RAFT and not is_server:
             connection.log_and_abort("its certificate is not that of a server of this datacenter")
         elif kind == RAFT:
@@ -102,7 +102,7 @@ class ServerPort:
         else:
             connection.log_and_abort(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
 
-    def _has_server_rights(self, connection: _Connection) -> bool:
+    def _is_peer_authorized_as_server(self, connection: _Connection) -> bool:
         """Return whether the peer may send Raft messages and bootstrap requests.
 
         If TLS is required and server host names are verified, the peer needs a server's certificate; a client
@@ -211,7 +211,7 @@ class _Connection(FramedConnection):
     def _decrypt(self, session: Session, data: bytes) -> bytes:
         transport = cast(TlsTransport, self._transport)
         try:
-            return session.receive(data)
+            return session.decrypt_received_bytes(data)
         except ssl.SSLError as error:
             transport.flush()  # send the TLS alert
             transport.underlying.close()

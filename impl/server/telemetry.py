@@ -32,11 +32,11 @@ def collect_stats(agent: Agent, router: Router, driver: Driver | None) -> dict[s
         },
         "build": {"prerelease": "", "revision": "", "version": VERSION, "rpc_protocol": str(RPC_VERSION)},
         "consul": {"server": str(agent.config.server).lower(), "known_datacenters": "1"},
-        "serf_lan": {"members": str(len(agent.members()))},
+        "serf_lan": {"members": str(len(agent.list_members()))},
     }
     if agent.wan is not None:
-        groups["consul"]["known_datacenters"] = str(1 + len(router.datacenters()))
-        groups["serf_wan"] = {"members": str(len(agent.wan.members()))}
+        groups["consul"]["known_datacenters"] = str(1 + len(router.list_other_datacenters()))
+        groups["serf_wan"] = {"members": str(len(agent.wan.list_members()))}
     if driver is not None:
         core = driver.core
         leader = None if core.leader is None else router.find_server_address(core.leader)
@@ -58,11 +58,11 @@ def collect_stats(agent: Agent, router: Router, driver: Driver | None) -> dict[s
 
 def collect_gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, float]:
     """Return the current value of each gauge, under Consul's name where there is one."""
-    roles = [member.tags.get("role") for member in agent.members() if member.status == "alive"]
+    roles = [member.tags.get("role") for member in agent.list_members() if member.status == "alive"]
     gauges = {
         "consul.members.clients": float(roles.count("node")),
         "consul.members.servers": float(roles.count("consul")),
-        "consul.serf.lan.members": float(len(agent.members())),
+        "consul.serf.lan.members": float(len(agent.list_members())),
     }
     if agent.tls.expires is not None:
         gauges["consul.agent.tls.cert.expiry"] = agent.tls.expires - router.wall_ns() / 1e9

@@ -90,8 +90,8 @@ class WanPool:
     def _build_gossip_tags(self) -> dict[str, str]:
         return {**build_common_gossip_tags(self._config), "pool": "wan", "cluster": self._cluster()}
 
-    def members(self) -> list[Member]:
-        return self.pool.gossip.members()
+    def list_members(self) -> list[Member]:
+        return self.pool.gossip.list_members()
 
     # --- Remote servers
 
@@ -120,7 +120,7 @@ class WanPool:
     def _on_members_changed(self) -> None:
         alive: dict[str, list[ServerInfo]] = {}
         self.failed_addresses = set()
-        for member in self.members():
+        for member in self.list_members():
             datacenter = member.tags.get("dc", "")
             server = parse_server_tags(member, datacenter)
             if server is None or datacenter == self._config.datacenter or member.status == "left":
@@ -147,7 +147,7 @@ class WanPool:
         settled: set[tuple[str, str]] = set()
         """The names and node ids of the members that already advertise a cluster id."""
         owners: dict[tuple[str, str], str] = {}
-        for member in self.members():
+        for member in self.list_members():
             if member.status == "alive":
                 datacenter = member.tags.get("dc", "")
                 owners[datacenter, member.tags.get("id", "")] = member.name
@@ -224,7 +224,7 @@ class WanPool:
 
         Such members are normally rejected, but one may have joined before this cluster had an id.
         """
-        for member in self.members():
+        for member in self.list_members():
             datacenter, cluster = member.tags.get("dc"), member.tags.get("cluster")
             if datacenter == self._config.datacenter and cluster not in ("", self._cluster()):
                 log.error(
@@ -239,7 +239,7 @@ class WanPool:
 
         Members that failed or left are excluded, because they rejoin by themselves.
         """
-        known = {member.name for member in self.members()}
+        known = {member.name for member in self.list_members()}
         return [
             (member.address[0], int(port))
             for member in self._lan_members()

@@ -577,7 +577,7 @@ async def assign_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:
     a restart. Raises OSError, and BrokenConfig if the id is not a UUID.
     """
     kept = ""
-    if NODE_ID_FILE in ports.disk.names():
+    if NODE_ID_FILE in ports.disk.list_file_names():
         kept = ports.disk.read(NODE_ID_FILE).decode(errors="replace").strip()
     text = config.node_id or kept or str(uuid.UUID(int=ports.random.getrandbits(128), version=4))
     try:

@@ -50,7 +50,7 @@ class RequestAndEffectReporter:
         """Wrap the agent factory `make` so that its agents report their requests and effects."""
 
         def make_observed_agent(*arguments: Any) -> Agent:
-            agent = make(*arguments, leadership=self._wrap_leadership(node))
+            agent = make(*arguments, leadership=self._make_observed_supervisor_class(node))
             self._observe_requests(agent)
             self._observe_events(agent, node)
             self._observe_services(agent, node)
@@ -73,7 +73,7 @@ class RequestAndEffectReporter:
 
         return ObservedStateMachine
 
-    def _wrap_leadership(self, node: str) -> type[LeaderTaskSupervisor]:
+    def _make_observed_supervisor_class(self, node: str) -> type[LeaderTaskSupervisor]:
         ledger, numbers = self._ledger, self._numbers
 
         def on_session_renewed(id_: str) -> None:
@@ -92,7 +92,7 @@ class RequestAndEffectReporter:
         return ObservedLeadership
 
     def _observe_requests(self, agent: Agent) -> None:
-        request = agent.request
+        request = agent.send_request
 
         async def record_and_send_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
             if isinstance(asked, FireEvent):
@@ -104,16 +104,16 @@ class RequestAndEffectReporter:
                 self._ledger.record_request(encode_command(asked))
             return await request(asked, options)
 
-        agent.request = record_and_send_request  # type: ignore[method-assign,assignment]
+        agent.send_request = record_and_send_request  # type: ignore[method-assign,assignment]
 
     def _observe_events(self, agent: Agent, node: str) -> None:
-        receive = agent.events.receive
+        receive = agent.events.add_gossip_event
 
         def record_and_receive_event(received: gossip.UserEvent) -> None:
             self._ledger.record_effect(received.payload, "delivery", f"{node} delivered the event")
             receive(received)
 
-        agent.events.receive = record_and_receive_event  # type: ignore[method-assign]
+        agent.events.add_gossip_event = record_and_receive_event  # type: ignore[method-assign]
 
     def _observe_services(self, agent: Agent, node: str) -> None:
         local, ledger = agent.local, self._ledger

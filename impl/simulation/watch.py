@@ -59,7 +59,7 @@ class ClusterInvariantChecker:
         self._effects: RequestAndEffectReporter | None = None
 
     @property
-    def entries(self) -> int:
+    def committed_entry_count(self) -> int:
         """How many log entries have been committed."""
         return sum(raft.committed_index for raft in self._raft.values())
 
@@ -154,7 +154,7 @@ class ClusterInvariantChecker:
 
     def _check_digest(self, datacenter: str, node: str, machine: StateMachine) -> None:
         """Check a state machine's digest against those of other servers at the same index."""
-        self._raft[datacenter].check_state_digest(node, machine.last_applied, machine.digest())
+        self._raft[datacenter].check_state_digest(node, machine.last_applied, machine.compute_digest())
 
 
 def _instrument_state_machine(state: type[StateMachine]) -> Any:

@@ -3,7 +3,8 @@
 Rules
 -----
 1. It is deterministic: the same commands at the same indexes produce the same state, byte for byte
-   (`digest`). It uses no clock, no randomness, no iteration over sets, and nothing that a restart changes.
+   (`compute_digest`). It uses no clock, no randomness, no iteration over sets, and nothing that a restart
+   changes.
 2. A command is fully decoded and validated before it changes anything.
 3. Queries are local, change nothing and never block. Watches signal when to repeat a query.
 

@@ -119,7 +119,7 @@ class StateMachine:
         command: AnyCommand = self._decoder.decode(data)
         return command
 
-    def prepare_long_command(self, index: int, data: bytes) -> Iterator[None] | None:
+    def prepare_incremental_command(self, index: int, data: bytes) -> Iterator[None] | None:
         """Return an iterator that does the slow work of the command encoded in `data`, in short steps.
 
         Return None if the command is not an `IncrementalCommand`.
@@ -133,7 +133,9 @@ class StateMachine:
             command = self.decode_command(data)
         except msgspec.MsgspecError:
             return None  # `apply` will report the error.
-        return command.prepare(self.store, index) if isinstance(command, IncrementalCommand) else None
+        return (
+            command.prepare_in_steps(self.store, index) if isinstance(command, IncrementalCommand) else None
+        )
 
     def apply(self, index: int, data: bytes) -> Any:
         """Apply the command of the log entry at `index`, wake the affected watches, and return its result.
@@ -159,13 +161,13 @@ class StateMachine:
     def capture_view(self) -> StateView:
         """Return an immutable view of the current state, from which a snapshot can be encoded."""
         tables = [
-            (table.schema.name, table.index, table.rows())
+            (table.schema.name, table.index, table.list_rows())
             for table in self.store.tables
             if table.index or len(table)
         ]
         return StateView(self.last_applied, tables)
 
-    def snapshot(self) -> bytes:
+    def encode_snapshot(self) -> bytes:
         """Return the encoded snapshot of the current state. This blocks until all rows are encoded."""
         return self.capture_view().encode()
 
@@ -200,9 +202,9 @@ class StateMachine:
         self.last_applied = last_applied
         self.store.wake_all_watches()
 
-    def digest(self) -> str:
+    def compute_digest(self) -> str:
         """Return a hash of the whole state, including `last_applied`. It costs as much as a snapshot."""
-        return hashlib.blake2b(self.snapshot(), digest_size=16).hexdigest()
+        return hashlib.blake2b(self.encode_snapshot(), digest_size=16).hexdigest()
 
     def _check_index_order(self, index: int) -> None:
         if index <= self.last_applied:

@@ -52,7 +52,7 @@ class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type")
 class IncrementalCommand(Command[Result_co], frozen=True):
     """A command that could block a server for longer than a heartbeat timeout if it ran in one step."""
 
-    def prepare(self, store: Store, index: int) -> Iterator[None]:
+    def prepare_in_steps(self, store: Store, index: int) -> Iterator[None]:
         """Do the slow part of the command in short steps, without changing the state.
 
         Either `apply` or a snapshot restore follows. `apply` must also work if this method was not called.

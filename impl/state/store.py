@@ -71,9 +71,9 @@ class Table(Generic[Row]):
         return len(self._rows)
 
     def __iter__(self) -> Iterator[Row]:
-        return iter(self.rows())
+        return iter(self.list_rows())
 
-    def rows(self) -> list[Row]:
+    def list_rows(self) -> list[Row]:
         """Return all rows, sorted by key."""
         return list(map(self._rows.__getitem__, self._rows))  # no Python code per row, unlike values()
 
@@ -93,7 +93,7 @@ class Table(Generic[Row]):
             self._record_read(self.watches.watch_prefix, prefix)
         return list(map(self._rows.__getitem__, self._iter_keys_with_prefix(prefix)))
 
-    def keys(self) -> list[str]:
+    def list_keys(self) -> list[str]:
         """Return all keys, sorted. For a large table this is much faster than reading the rows."""
         if self._store.seen is not None:
             self._record_read(self.watches.watch_prefix, "")
@@ -175,7 +175,7 @@ class Store:
         """The cache of query results. A result's version is the index of the latest change that it depends
         on."""
         self.prepared: Any = None
-        """The intermediate result that `IncrementalCommand.prepare` leaves for `apply`."""
+        """The intermediate result that `IncrementalCommand.prepare_in_steps` leaves for `apply`."""
         self.outdated: list[dict[str, Any]] = []
         """The rows of replaced tables. Freeing a million rows is slow, so `free_replaced_rows` does it in
         steps."""

@@ -218,7 +218,7 @@ def _reconcile_log_with_snapshot(
 
 def _list_files(disk: Disk) -> list[str]:
     try:
-        return disk.names()
+        return disk.list_file_names()
     except OSError as error:
         raise DiskFailed("the directory", error.errno, error.strerror or str(error)) from error
 

@@ -35,7 +35,7 @@ class Session:
         self.has_ended = False
         """Whether the peer has sent close_notify."""
 
-    def receive(self, data: bytes) -> bytes:
+    def decrypt_received_bytes(self, data: bytes) -> bytes:
         """Process bytes from the peer, and return the decrypted plaintext. Raises ssl.SSLError."""
         self._incoming.write(data)
         try:
@@ -44,7 +44,7 @@ class Session:
                 self.is_open = True
                 unsent, self._unsent = self._unsent, []
                 for text in unsent:
-                    self.send(text)
+                    self.write_plaintext(text)
             return self._read_plaintext()
         except ssl.SSLWantReadError:
             return b""
@@ -59,7 +59,7 @@ class Session:
             pass
         return b"".join(pieces)
 
-    def send(self, text: bytes | bytearray | memoryview) -> None:
+    def write_plaintext(self, text: bytes | bytearray | memoryview) -> None:
         if not self.is_open:
             self._unsent.append(bytes(text))
             return
@@ -100,7 +100,7 @@ class TlsTransport(asyncio.Transport):
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if not self.underlying.is_closing():
-            self._session.send(data)
+            self._session.write_plaintext(data)
             self.flush()
 
     def close(self) -> None:
@@ -161,7 +161,7 @@ class TlsProtocol(asyncio.Protocol):
             self._connect_inner_protocol()
         else:
             beneath.write(self._greeting)
-            self._session.receive(b"")
+            self._session.decrypt_received_bytes(b"")
             self._transport.flush()
 
     def _connect_inner_protocol(self) -> None:
@@ -170,7 +170,7 @@ class TlsProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            text = self._session.receive(data)
+            text = self._session.decrypt_received_bytes(data)
         except (ssl.SSLError, ssl.CertificateError) as error:
             self._error = ConnectionError(explain_tls_error(error))
             log.warning("ended the connection with %s: %s", self._peer, self._error)

@@ -81,8 +81,21 @@ _SIM_WATCH = {
     "stopped": "on_process_exit",
     "records": "classify_records",
 }
+_GOSSIP_POOL = {
+    "input": "deliver_input",
+    "live": "list_live_agents",
+    "changes": "list_member_changes",
+    "seen_by_all": "is_status_seen_by_all",
+    "all_agree": "do_all_agents_agree",
+    "core": "get_core",
+    "status": "get_member_status",
+    "start_joined": "start_and_join_agents",
+    "start_acquainted": "start_agents_already_joined",
+    "describe": "describe_member_views",
+}
 
 RENAMED = {
+    "impl.simulation.gossip.pool.Pool": _GOSSIP_POOL,
     "checkers.linearizability.models.Model": _MODEL,
     "harness.test.OnlineChecker": _ONLINE_CHECKER,
     "checkers.linearizability.online.OnlineChecker": _ONLINE_CHECKER,

@@ -20,6 +20,8 @@ from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, get_online_checkers
 from splitbrain.harness.worlds import HostDependentWorld
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
+from splitbrain.harness.worlds.sim.disk import ProcessDisk
+from splitbrain.impl.simulation.gossip.pool import Pool
 from splitbrain.workloads.register import Register
 
 OPTIONS = Options(("n1",), 1)
@@ -110,6 +112,21 @@ def test_a_model_may_override_the_old_name():
             return 2 * super().holding(value)
 
     assert Doubled().with_initial_value(4).initial == Doubled().beginning(4).initial == 8
+
+
+def test_a_gossip_pool_may_be_used_and_overridden_by_its_old_names():
+    class Blind(Pool):
+        def status(self, observer, name):
+            return f"not {super().status(observer, name)}"
+
+    pool = Blind(1)
+    names = pool.start_acquainted(2)
+    assert [member.name for member in pool.core("n1").members()] == names
+    assert pool.get_member_status("n1", "n2") == "not alive"
+
+
+def test_a_simulated_program_may_list_its_files_by_the_old_name():
+    assert ProcessDisk(SimpleNamespace(list_file_names=lambda: ["log"]), None).names() == ["log"]
 
 
 def test_a_duck_typed_online_checker_is_called():

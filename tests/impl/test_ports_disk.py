@@ -63,7 +63,7 @@ def test_what_is_appended_can_be_read_by_this_process_and_the_next(directory: Pa
     disk.close()
     disk = SystemDisk(directory)
     disk.append("log", b"three")
-    assert (disk.names(), disk.read("log")) == (["log"], b"one two three")
+    assert (disk.list_file_names(), disk.read("log")) == (["log"], b"one two three")
     disk.close()
 
 
@@ -73,7 +73,7 @@ def test_names_are_sorted_and_leave_out_directories_and_hidden_files(
     for name in ("b", "a", "c"):
         disk.append(name, b"")
     (directory / "subdirectory").mkdir()
-    assert disk.names() == ["a", "b", "c"]
+    assert disk.list_file_names() == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize("name", ["", ".hidden", "..", "a/b/c", "../b", "a/.b", "a/", "/etc/passwd"])
@@ -98,7 +98,7 @@ def test_files_can_be_truncated_and_appended_to_again(disk: SystemDisk) -> None:
 def test_a_removed_file_is_gone_and_can_be_made_again(disk: SystemDisk) -> None:
     disk.append("log", b"old")
     disk.remove("log")
-    assert disk.names() == []
+    assert disk.list_file_names() == []
     disk.append("log", b"new")
     assert disk.read("log") == b"new"
 
@@ -108,7 +108,7 @@ def test_replace_makes_the_content_and_later_appends_go_behind_it(disk: SystemDi
     asyncio.run(disk.replace("log", b"new "))
     disk.append("log", b"more")
     asyncio.run(disk.sync("log"))
-    assert (disk.names(), disk.read("log")) == (["log"], b"new more")
+    assert (disk.list_file_names(), disk.read("log")) == (["log"], b"new more")
 
 
 def test_the_first_sync_of_a_file_flushes_its_directory_entry_too(

@@ -88,9 +88,9 @@ def test_an_archive_of_the_previous_release_is_restored(start):
 def test_state_version_1_migrates_to_a_state_that_survives_another_snapshot():
     migrated, again = states.empty(), states.empty()
     migrated.restore(state_of(FIRST))
-    again.restore(migrated.snapshot())
-    assert b"version\x01" in state_of(FIRST) and b"version\x02" in migrated.snapshot()
-    assert again.digest() == migrated.digest()
+    again.restore(migrated.encode_snapshot())
+    assert b"version\x01" in state_of(FIRST) and b"version\x02" in migrated.encode_snapshot()
+    assert again.compute_digest() == migrated.compute_digest()
     for prefix in ("snapshot/", "snapshot/tree/", "snapshot/deleted"):  # the last two have only tombstones
         _, index, pairs = responses_of(FIRST)[f"/v1/kv/{prefix}?recurse"]
         found_index, found = kv.get_index_and_pairs_with_prefix(again.store, prefix)

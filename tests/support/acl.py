@@ -31,7 +31,7 @@ DENY = AclConfig(
 
 
 async def ask(node: Node, request: Any, token: str = ROOT, **options: Any) -> Any:
-    return (await node.agent.request(request, Options(token=token, **options))).result
+    return (await node.agent.send_request(request, Options(token=token, **options))).result
 
 
 async def refused(node: Node, request: Any, token: str) -> str:

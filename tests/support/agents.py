@@ -237,7 +237,7 @@ class Node:
     # What the node says, in short
 
     async def put(self, key: str, value: bytes) -> bool:
-        return (await self.agent.request(Set(key, value))).result
+        return (await self.agent.send_request(Set(key, value))).result
 
     async def write(self, key: str, value: bytes) -> None:
         """`put`, again if leadership was lost meanwhile: on a busy machine a leader may miss its lease."""
@@ -250,7 +250,7 @@ class Node:
                     raise
 
     async def query(self, key: str, **options: Any) -> Reply[Pair | None]:
-        return await self.agent.request(Get(key), Options(**options))
+        return await self.agent.send_request(Get(key), Options(**options))
 
     async def get(self, key: str, **options: Any) -> bytes | None:
         pair = (await self.query(key, **options)).result
@@ -265,11 +265,12 @@ class Node:
     @property
     def leads(self) -> bool:
         return (
-            self.running and self.agent.stats().get("raft", {}).get("state") == Role.LEADER.value.capitalize()
+            self.running
+            and self.agent.collect_stats().get("raft", {}).get("state") == Role.LEADER.value.capitalize()
         )
 
     def raft(self, figure: str) -> str:
-        return self.agent.stats()["raft"][figure]
+        return self.agent.collect_stats()["raft"][figure]
 
     def times_logged(self, value: bytes) -> int:
         """How many entries of its Raft log have that in them."""
@@ -282,7 +283,7 @@ class Node:
         return self.raft("applied_index") == other.raft("applied_index")
 
     def statuses(self) -> dict[str, str]:
-        return {member.name: member.status for member in self.agent.members()}
+        return {member.name: member.status for member in self.agent.list_members()}
 
 
 class Cluster:

@@ -98,13 +98,13 @@ def test_a_semaphore_without_compare_and_set_has_too_many_in_it(monkeypatch: pyt
 
 
 def test_an_agent_that_is_deaf_now_and_then_misses_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    hear = EventBuffer.receive
+    hear = EventBuffer.add_gossip_event
 
     def hard_of_hearing(self: EventBuffer, told: gossip.UserEvent) -> None:
         if told.lamport_time % 7:
             hear(self, told)
 
-    monkeypatch.setattr(EventBuffer, "receive", hard_of_hearing)
+    monkeypatch.setattr(EventBuffer, "add_gossip_event", hard_of_hearing)
     outcome = first_failure("events", 8.0)
     assert outcome.failure == "invalid: rumours"
 

@@ -390,7 +390,7 @@ class SimCluster(metaclass=KeepsOldNames):
         at = self._nodes[node]
         return [
             name
-            for name in at.disk.names()
+            for name in at.disk.list_file_names()
             if record == "any"
             or (at.watch is not None and record in at.watch.classify_records(node, name, b""))
         ]

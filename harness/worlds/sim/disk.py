@@ -120,7 +120,7 @@ class Disk:
 
     # --- What processes do
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         return sorted(
             name for name, file in self._files.items() if file.content is not None and "/" not in name
         )
@@ -356,8 +356,8 @@ class ProcessDisk:
         self._disk = disk
         self._process = process
 
-    def names(self) -> list[str]:
-        return self._disk.names()
+    def list_file_names(self) -> list[str]:
+        return self._disk.list_file_names()
 
     def read(self, name: str) -> bytes:
         return self._disk.read(name)
@@ -383,3 +383,6 @@ class ProcessDisk:
         await self._process.block_forever_if_dead()
         await self._disk.replace(name, data)
         await self._process.block_forever_if_dead()
+
+    # The name of earlier releases.
+    names = list_file_names

@@ -98,7 +98,7 @@ class Probe(asyncio.DatagramProtocol):
         return None
 
     def _read_file(self) -> str | None:
-        if FILE not in self._ports.disk.names():
+        if FILE not in self._ports.disk.list_file_names():
             return None
         return self._ports.disk.read(FILE).decode("latin-1")
 

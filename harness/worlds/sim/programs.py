@@ -70,7 +70,8 @@ class Ports:
     """The node's clock: `monotonic_ns()`, `wall_ns()`, `call_at(when_ns, callback)`, `await
     sleep(duration_ns)`."""
     disk: ProcessDisk
-    """The node's disk: `names()`, `read`, `append`, `truncate`, `remove`, `await sync`, `await replace`."""
+    """The node's disk: `list_file_names()`, `read`, `append`, `truncate`, `remove`, `await sync`,
+    `await replace`."""
     network: ProcessNetwork
     """The network, for asyncio protocols: `await listen(factory, address)`, `connect` and
     `open_datagram_endpoint`."""

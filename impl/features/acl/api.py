@@ -65,7 +65,7 @@ async def _bootstrap_acls(exchange: Exchange) -> Response:
     new_id = exchange.agent.generate_uuid
     order = leader_requests.BootstrapAcls(new_id(), given.bootstrap_secret or new_id())
     try:
-        made = (await exchange.request(order, at_once=True)).result
+        made = (await exchange.send_request(order, non_blocking=True)).result
     except RequestFailed as error:
         if "ACL bootstrap no longer allowed" in str(error):
             raise RequestFailed(f"Permission denied: {error}", FailureCode.DENIED) from error
@@ -78,7 +78,7 @@ async def _list_tokens(exchange: Exchange) -> Response:
     filters = [parameters.get(name, "") for name in ("policy", "role", "authmethod")]
     if sum(map(bool, filters)) > 1:
         raise RequestFailed("can only filter by one of policy, role, or methodName at a time")
-    reply = await exchange.request(queries.ListTokens(*filters[:2]))
+    reply = await exchange.send_request(queries.ListTokens(*filters[:2]))
     found = [] if filters[2] else reply.result
     return await exchange.respond_with_list(found, token_to_json, *make_query_headers(reply))
 
@@ -100,7 +100,9 @@ async def _create_or_update_token(
     secret = given.secret_id or (exchange.agent.generate_uuid() if is_new else "")
     token = given.to_row(accessor, secret)
     order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
-    return exchange.respond_with_json(token_to_json((await exchange.request(order, at_once=True)).result))
+    return exchange.respond_with_json(
+        token_to_json((await exchange.send_request(order, non_blocking=True)).result)
+    )
 
 
 async def _handle_token_request(exchange: Exchange) -> Response:
@@ -118,7 +120,7 @@ async def _handle_token_request(exchange: Exchange) -> Response:
         raise HttpError(400, "Missing token AccessorID")
     if exchange.method == "DELETE":
         return await _delete_acl_object(exchange, leader_requests.DeleteToken(accessor), "token")
-    reply = await exchange.request(queries.ReadToken(accessor))
+    reply = await exchange.send_request(queries.ReadToken(accessor))
     if reply.result is None:
         _raise_token_not_found()
     shown = token_to_json(reply.result)
@@ -135,14 +137,14 @@ async def _clone_token(exchange: Exchange, accessor: str) -> Response:
     given = await _decode_request_body(exchange, TokenBody, "Token")
     new_id = exchange.agent.generate_uuid
     order = leader_requests.CloneToken(accessor, new_id(), new_id(), given.description)
-    made = (await exchange.request(order, at_once=True)).result
+    made = (await exchange.send_request(order, non_blocking=True)).result
     if made is None:
         _raise_token_not_found()
     return exchange.respond_with_json(token_to_json(made))
 
 
 async def _read_own_token(exchange: Exchange) -> Response:
-    reply = await exchange.request(queries.ReadOwnToken(exchange.token))
+    reply = await exchange.send_request(queries.ReadOwnToken(exchange.token))
     if reply.result is None:
         _raise_token_not_found()
     return exchange.respond_with_json(token_to_json(reply.result), *make_query_headers(reply))
@@ -153,11 +155,11 @@ async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> d
     policies."""
     roles: list[RoleView] = []
     for id_ in view.roles:
-        role = (await exchange.request(queries.ReadRole(id_), at_once=True)).result
+        role = (await exchange.send_request(queries.ReadRole(id_), non_blocking=True)).result
         roles += [] if role is None else [role]
     policies: list[Policy] = []
     for id_ in dict.fromkeys([*view.policies, *(id_ for role in roles for id_ in role.policies)]):
-        policy = (await exchange.request(queries.ReadPolicy(id_), at_once=True)).result
+        policy = (await exchange.send_request(queries.ReadPolicy(id_), non_blocking=True)).result
         policies += [] if policy is None else [policy]
     holders: list[Token | Role] = [view.token, *(one.role for one in roles)]
     identities: dict[ServiceIdentity | NodeIdentity, None] = {}
@@ -178,7 +180,7 @@ async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> d
 
 
 async def _delete_acl_object(exchange: Exchange, order: Any, what: str) -> Response:
-    if not (await exchange.request(order, at_once=True)).result:
+    if not (await exchange.send_request(order, non_blocking=True)).result:
         raise HttpError(404, f"Cannot find {what} to delete")
     return exchange.respond_with_json(True)
 
@@ -198,7 +200,7 @@ def _make_not_found_error(what: str, id_: str = "") -> HttpError:
 
 
 async def _list_policies(exchange: Exchange) -> Response:
-    reply = await exchange.request(queries.ListPolicies())
+    reply = await exchange.send_request(queries.ListPolicies())
     return await exchange.respond_with_list(reply.result, policy_stub_to_json, *make_query_headers(reply))
 
 
@@ -211,7 +213,9 @@ async def _create_policy(exchange: Exchange) -> Response:
 
 async def _create_or_update_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
     policy = given.to_row(id_ or exchange.agent.generate_uuid())
-    made = (await exchange.request(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
+    made = (
+        await exchange.send_request(leader_requests.SetPolicy(policy, is_new=not id_), non_blocking=True)
+    ).result
     return exchange.respond_with_json(policy_to_json(made))
 
 
@@ -237,7 +241,7 @@ async def _read_policy_by_name(exchange: Exchange) -> Response:
 
 
 async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) -> Response:
-    reply = await exchange.request(query)
+    reply = await exchange.send_request(query)
     if reply.result is None:
         raise _make_not_found_error("policy", query.id)
     return exchange.respond_with_json(policy_to_json(reply.result), *make_query_headers(reply))
@@ -247,7 +251,7 @@ async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) ->
 
 
 async def _list_roles(exchange: Exchange) -> Response:
-    reply = await exchange.request(queries.ListRoles(exchange.parameters.get("policy", "")))
+    reply = await exchange.send_request(queries.ListRoles(exchange.parameters.get("policy", "")))
     return await exchange.respond_with_list(reply.result, role_to_json, *make_query_headers(reply))
 
 
@@ -261,7 +265,9 @@ async def _create_or_update_role(exchange: Exchange, id_: str) -> Response:
         raise HttpError(400, "Role ID in URL and payload do not match")
     role = given.to_row(id_ or exchange.agent.generate_uuid())
     made = (
-        await exchange.request(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
+        await exchange.send_request(
+            leader_requests.SetRole(role, given.policies, is_new=not id_), non_blocking=True
+        )
     ).result
     return exchange.respond_with_json(role_to_json(made))
 
@@ -285,7 +291,7 @@ async def _read_role_by_name(exchange: Exchange) -> Response:
 
 
 async def _respond_with_role(exchange: Exchange, query: queries.ReadRole) -> Response:
-    reply = await exchange.request(query)
+    reply = await exchange.send_request(query)
     if reply.result is None:
         raise _make_not_found_error("role", query.id)
     return exchange.respond_with_json(role_to_json(reply.result), *make_query_headers(reply))
@@ -336,13 +342,13 @@ async def _get_replication_status(exchange: Exchange) -> Response:
 async def _respond_with_empty_list(exchange: Exchange) -> Response:
     """Respond to a request that lists auth methods or binding rules. These features are not implemented, so
     the list is empty. The caller still needs `acl:read`."""
-    reply = await exchange.request(queries.ListPolicies())
+    reply = await exchange.send_request(queries.ListPolicies())
     return exchange.respond_with_json([], *make_query_headers(reply))
 
 
 def _make_unsupported_feature_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
     async def handle_request(exchange: Exchange) -> Response:
-        await exchange.request(queries.ListPolicies(), at_once=True)
+        await exchange.send_request(queries.ListPolicies(), non_blocking=True)
         if exchange.method == "PUT":
             raise HttpError(400, "there are no auth methods here: make tokens instead (/v1/acl/token)")
         if exchange.method == "DELETE":

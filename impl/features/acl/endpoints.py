@@ -86,7 +86,7 @@ def add_acl_check_to_route(path: str, route: Route) -> Route:
     async def require_permission(exchange: Exchange) -> None:
         """Raise PermissionDenied or RequestFailed unless the request's token has the permission."""
         name = "" if need.resource == "operator" else exchange.agent.config.node_name
-        (await exchange.resolve_token()).require(need.access, need.resource, name)
+        (await exchange.resolve_token()).require_access(need.access, need.resource, name)
 
     async def handle_if_authorized(exchange: Exchange) -> Response:
         if not exchange.agent.config.acl.enabled:

@@ -216,7 +216,7 @@ class BootstrapAcls(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTok
             why = "a token with that secret already exists."
             raise RequestFailed(f"Provided token cannot be used because {why}")
         last, reset_index = store[BOOTSTRAP].get(""), 0
-        if RESET_FILE in server.disk.names():
+        if RESET_FILE in server.disk.list_file_names():
             text = server.disk.read(RESET_FILE).decode(errors="replace").strip()
             reset_index = int(text) if text.isascii() and text.isdecimal() else 0
             if not reset_index:

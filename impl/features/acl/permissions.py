@@ -65,7 +65,7 @@ def _make_permission_check(
     access: Any, resource: Resource, name: Callable[[Any], str] = lambda request: ""
 ) -> Permission:
     def check_permission(request: Any, context: AclContext) -> None:
-        context.authority.require(access, resource, name(request))
+        context.authority.require_access(access, resource, name(request))
 
     return check_permission
 
@@ -80,11 +80,11 @@ def _get_kv_key_of_request(request: Any) -> str:
 
 def _authorize_kv_listing(request: kv.List | kv.ListKeys, context: AclContext) -> None:
     if context.lists_keys:
-        context.authority.require(LIST, "key", request.prefix)
+        context.authority.require_access(LIST, "key", request.prefix)
 
 
 def _authorize_kv_tree_delete(request: kv.DeleteTree, context: AclContext) -> None:
-    if not context.authority.can_write_tree(request.prefix):
+    if not context.authority.can_write_all_keys_with_prefix(request.prefix):
         raise context.authority.make_permission_denied_error(WRITE, "key", request.prefix)
 
 
@@ -112,7 +112,7 @@ def _authorize_txn_operation(
     `registered` maps (node, service id) to the service name, for each service that the transaction mentions.
     A check may belong to such a service before it is in the catalog.
     """
-    require, verb = context.authority.require, operation.verb
+    require, verb = context.authority.require_access, operation.verb
     if operation.node is not None:
         if verb != "get":
             _authorize_node_write(operation.node, context)
@@ -138,11 +138,11 @@ def _authorize_node_write(new: Node, context: AclContext) -> None:
 
     If another node has the same id, the write would delete that node, so require access to it too.
     """
-    context.authority.require(WRITE, "node", new.name)
+    context.authority.require_access(WRITE, "node", new.name)
     named = context.store[catalog.NODE_IDS].get(new.id) if new.id else None
     old = None if named is None else context.store[catalog.NODES].get(named.name)
     if old is not None and old.name.lower() != new.name.lower():
-        context.authority.require(WRITE, "node", old.name)
+        context.authority.require_access(WRITE, "node", old.name)
 
 
 def _authorize_service_write(new: Service, context: AclContext) -> None:
@@ -150,7 +150,7 @@ def _authorize_service_write(new: Service, context: AclContext) -> None:
     access to that service too."""
     old = catalog.get_service(context.store, new.node, new.id)
     for one in (new, *([] if old is None else [old])):
-        context.authority.require(WRITE, "service", one.name)
+        context.authority.require_access(WRITE, "service", one.name)
 
 
 def _authorize_check_write(
@@ -166,13 +166,13 @@ def _authorize_check_write(
         if one is None:
             continue
         if not one.service_id:
-            context.authority.require(WRITE, "node", one.node)
+            context.authority.require_access(WRITE, "node", one.node)
             continue
         of = catalog.get_service(context.store, one.node, one.service_id)
         name = registered.get((one.node, one.service_id)) if of is None else of.name
         if name is None:
             raise RequestFailed(f"Unknown service ID '{one.service_id}' for check ID '{one.id}'")
-        context.authority.require(WRITE, "service", name)
+        context.authority.require_access(WRITE, "service", name)
 
 
 def _authorize_register(request: catalog.Register, context: AclContext) -> None:
@@ -206,14 +206,14 @@ def _authorize_deregister(request: catalog.Deregister, context: AclContext) -> N
         service = catalog.get_service(context.store, request.node, request.service_id)
         if service is None:
             raise RequestFailed(f"Unknown service ID '{request.service_id}'")
-        context.authority.require(WRITE, "service", service.name)
+        context.authority.require_access(WRITE, "service", service.name)
     elif request.check_id:
         check = catalog.get_check(context.store, request.node, request.check_id)
         if check is None:
             raise RequestFailed(f"Unknown check ID '{request.check_id}'")
         _authorize_check_write(check, context)
     else:
-        context.authority.require(WRITE, "node", request.node)
+        context.authority.require_access(WRITE, "node", request.node)
 
 
 # --- Sessions and prepared queries
@@ -222,26 +222,26 @@ def _authorize_deregister(request: catalog.Deregister, context: AclContext) -> N
 def _authorize_session_write(request: sessions.Destroy | sessions.Renew, context: AclContext) -> None:
     session = context.store[sessions.SESSIONS].get(request.id)
     if session is not None:
-        context.authority.require(WRITE, "session", session.node)
+        context.authority.require_access(WRITE, "session", session.node)
 
 
 def _authorize_prepared_query_put(request: prepared.PutPreparedQuery, context: AclContext) -> None:
     if is_named_query_or_template(request.query):
-        context.authority.require(WRITE, "query", request.query.name)
+        context.authority.require_access(WRITE, "query", request.query.name)
     _authorize_existing_query_write(request.query.id, context)
 
 
 def _authorize_existing_query_write(id_: str, context: AclContext) -> None:
     old = context.store[prepared.QUERIES].get(id_)
     if old is not None and is_named_query_or_template(old):
-        context.authority.require(WRITE, "query", old.name)
+        context.authority.require_access(WRITE, "query", old.name)
 
 
 # --- Tokens
 
 
 def _authorize_token_delete(request: leader_requests.DeleteToken, context: AclContext) -> None:
-    context.authority.require(WRITE, "acl")
+    context.authority.require_access(WRITE, "acl")
     if (
         request.accessor == context.authority.accessor
         and context.store[TOKENS].get(request.accessor) is not None
@@ -258,7 +258,7 @@ _WRITES_KEY = _make_permission_check(WRITE, "key", _get_kv_key_of_request)
 
 
 def _authorize_keyring_operation(request: keyring.KeyringOperation, context: AclContext) -> None:
-    context.authority.require(READ if request.question == keys.LIST else WRITE, "keyring")
+    context.authority.require_access(READ if request.question == keys.LIST else WRITE, "keyring")
 
 
 OPEN = frozenset(
@@ -352,4 +352,4 @@ def authorize(request: Any, context: AclContext) -> None:
     if permission is not None:
         permission(request, context)
     elif type(request) not in FILTERS and type(request) not in EVALUATORS:  # a request that no table lists
-        context.authority.require(WRITE, "acl")
+        context.authority.require_access(WRITE, "acl")

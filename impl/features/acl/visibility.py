@@ -325,7 +325,7 @@ def evaluate_and_filter_query(asked: Query[Any], context: AclContext) -> tuple[i
         return instead(asked, context)
     filter_result = FILTERS.get(type(asked))
     if filter_result is None:  # a query that no table lists
-        context.authority.require(WRITE, "acl")
+        context.authority.require_access(WRITE, "acl")
         filter_result = _return_unfiltered
     index, result = asked.execute(context.store)
     return index, *filter_result(result, context)

@@ -52,7 +52,7 @@ async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
     look_at_all_ns = 0
     while True:
         now_ns = leader.clock.monotonic_ns()
-        members = {member.name.lower(): member for member in leader.members()}
+        members = {member.name.lower(): member for member in leader.list_members()}
         if now_ns >= look_at_all_ns:
             look_at_all_ns = now_ns + RECONCILE_INTERVAL_NS
             absent_since_ns = _find_nodes_missing_from_gossip(leader.store, members, absent_since_ns, now_ns)

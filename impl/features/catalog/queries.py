@@ -48,7 +48,7 @@ class NodeWithServicesAndChecks(msgspec.Struct, frozen=True):
 
 class ListNodes(Query[list[Node]], frozen=True, tag="Catalog.ListNodes"):
     def execute(self, store: Store) -> tuple[int, list[Node]]:
-        return get_last_change_index(store, ALL_NODES), store[NODES].rows()
+        return get_last_change_index(store, ALL_NODES), store[NODES].list_rows()
 
 
 class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListServices"):

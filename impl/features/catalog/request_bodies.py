@@ -201,7 +201,7 @@ def _is_uuid(text: str) -> bool:
 async def _handle_register(exchange: Exchange) -> Response:
     given = await body.read_json_body(exchange, RegistrationBody)
     try:
-        failure = await exchange.apply(given.to_command(), given.datacenter)
+        failure = await exchange.apply_command(given.to_command(), given.datacenter)
     except InvalidChange as error:
         failure = str(error)
     if failure:
@@ -214,7 +214,7 @@ async def _handle_deregister(exchange: Exchange) -> Response:
     if not given.node:
         raise RequestFailed("Must provide node")
     command = Deregister(given.node, given.service_id, given.check_id)
-    return exchange.respond_with_json(await exchange.apply(command, given.datacenter))
+    return exchange.respond_with_json(await exchange.apply_command(command, given.datacenter))
 
 
 ROUTES = {

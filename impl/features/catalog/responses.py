@@ -152,7 +152,7 @@ async def filter_and_sort_instances(
 
 
 async def _list_nodes(exchange: Exchange) -> Response:
-    reply = await exchange.request(ListNodes())
+    reply = await exchange.send_request(ListNodes())
     meta = parse_node_meta(exchange)
     wanted = [node for node in reply.result if node.meta.items() >= meta.items()]
     chosen = await sort_by_distance(exchange, wanted, attrgetter("name"))
@@ -162,19 +162,19 @@ async def _list_nodes(exchange: Exchange) -> Response:
 
 
 async def _list_services(exchange: Exchange) -> Response:
-    reply = await exchange.request(ListServices(parse_node_meta(exchange)))
+    reply = await exchange.send_request(ListServices(parse_node_meta(exchange)))
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
 async def _list_instances(exchange: Exchange) -> Response:
     return await _respond_with_instances(
-        exchange, await exchange.request(ListInstances(parse_name_from_path(exchange, "service")))
+        exchange, await exchange.send_request(ListInstances(parse_name_from_path(exchange, "service")))
     )
 
 
 async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     return await _respond_with_instances(
-        exchange, await exchange.request(ListMeshEndpoints(parse_name_from_path(exchange, "service")))
+        exchange, await exchange.send_request(ListMeshEndpoints(parse_name_from_path(exchange, "service")))
     )
 
 
@@ -186,7 +186,7 @@ async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Service
 
 
 async def _get_node(exchange: Exchange) -> Response:
-    reply = await exchange.request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
+    reply = await exchange.send_request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
         return exchange.respond_with_json(None, *make_query_headers(reply))
@@ -199,7 +199,7 @@ async def _get_node(exchange: Exchange) -> Response:
 
 
 async def _list_node_services(exchange: Exchange) -> Response:
-    reply = await exchange.request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
+    reply = await exchange.send_request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
         return exchange.respond_with_json({"Node": None, "Services": None}, *make_query_headers(reply))

@@ -34,7 +34,7 @@ NOT_FOUND = "Query not found"
 
 async def _list_or_create_queries(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        reply = await exchange.request(ListPreparedQueries())
+        reply = await exchange.send_request(ListPreparedQueries())
         return await exchange.respond_with_list(reply.result, lambda query: query, *make_query_headers(reply))
     query = await body.read_json_body(exchange, PreparedQuery)
     if query.id:
@@ -45,7 +45,7 @@ async def _list_or_create_queries(exchange: Exchange) -> Response:
 
 
 async def _store_query(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
-    failure = find_validation_error(query) or await exchange.apply(PutPreparedQuery(query, is_new))
+    failure = find_validation_error(query) or await exchange.apply_command(PutPreparedQuery(query, is_new))
     if failure:
         raise RequestFailed(failure)
 
@@ -60,20 +60,20 @@ async def _handle_query_request(exchange: Exchange) -> Response:
     if len(id_) != 36:  # probably a name instead of an id
         raise RequestFailed("failed prepared query lookup: index error: UUID must be 36 characters")
     if exchange.method == "GET":
-        reply = await exchange.request(GetPreparedQuery(id_))
+        reply = await exchange.send_request(GetPreparedQuery(id_))
         if reply.result is None:
             raise HttpError(404, NOT_FOUND)
         return exchange.respond_with_json([reply.result], *make_query_headers(reply))
     if exchange.method == "PUT":
         query = await body.read_json_body(exchange, PreparedQuery, optional=True)
         await _store_query(exchange, msgspec.structs.replace(query, id=id_), is_new=False)
-    elif failure := await exchange.apply(RemovePreparedQuery(id_)):
+    elif failure := await exchange.apply_command(RemovePreparedQuery(id_)):
         raise RequestFailed(failure)
     return Response(200)
 
 
 async def _explain_query(exchange: Exchange, name: str) -> Response:
-    reply = await exchange.request(ResolvePreparedQuery(name), at_once=True)
+    reply = await exchange.send_request(ResolvePreparedQuery(name), non_blocking=True)
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
     return exchange.respond_with_json({"Query": reply.result}, *make_query_headers(reply))
@@ -92,7 +92,7 @@ async def _execute_query(exchange: Exchange, name: str) -> Response:
         name, node, _get_client_address(exchange), agent.generate_uuid(), near, int(limit)
     )
     here = msgspec.structs.replace(exchange.options, datacenter="", min_index=0)
-    reply = (await exchange.request(ExecutePreparedQuery(asked, here), at_once=True)).result
+    reply = (await exchange.send_request(ExecutePreparedQuery(asked, here), non_blocking=True)).result
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
     return exchange.respond_with_json(_result_to_json(exchange, reply.result), *make_query_headers(reply))

@@ -163,10 +163,10 @@ class ExecutePreparedQuery(
     """The consistency mode and token for the local and the remote lookups."""
 
     async def execute(self, server: ServerContext) -> Reply[ExecutionResult | None]:
-        reply = await server.request(ExecuteLocalQuery(self.asked), self.options)
+        reply = await server.send_request(ExecuteLocalQuery(self.asked), self.options)
         if reply.result is None:
             return reply
-        found = msgspec.structs.replace(reply.result, datacenter=server.identity().datacenter)
+        found = msgspec.structs.replace(reply.result, datacenter=server.get_identity().datacenter)
         if not found.instances:
             _, own = ResolvePreparedQuery(self.asked.name).execute(server.driver.machine.store)
             options = self.options
@@ -185,7 +185,7 @@ async def try_failover_datacenters(
     `found` is the empty result from the local datacenter. Returns a copy of it with the instances, their
     datacenter and the number of datacenters tried.
     """
-    failover, known = found.query.service.failover, server.datacenters()
+    failover, known = found.query.service.failover, server.list_other_datacenters()
     request = ExecuteRemoteQuery(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.listed_datacenters) - {*known, found.datacenter}:
         log.warning("%s: unknown datacenter %s", found.query.name, datacenter)
@@ -195,7 +195,7 @@ async def try_failover_datacenters(
         try:
             elsewhere = msgspec.structs.replace(options, datacenter=datacenter)
             async with asyncio.timeout(FAILOVER_TIMEOUT_SECONDS):
-                instances = (await server.request(request, elsewhere)).result
+                instances = (await server.send_request(request, elsewhere)).result
         except (RequestFailed, TimeoutError) as error:
             log.warning("%s in %s: %s", found.query.service.service, datacenter, str(error) or "no answer")
             continue

@@ -79,7 +79,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     create_index: int = 0
     modify_index: int = 0
 
-    def render(self, name: str) -> PreparedQuery:
+    def expand_template(self, name: str) -> PreparedQuery:
         """Return this query with its placeholders, such as `${name.full}`, filled in from the requested
         `name`.
 
@@ -127,7 +127,7 @@ def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
     ]
     found = next((row for key in keys if (row := store[KEYS].get(key)) is not None), None)
     query = None if found is None else store[QUERIES].get(found.name)
-    return None if query is None else query.render(name)
+    return None if query is None else query.expand_template(name)
 
 
 def find_validation_error(query: PreparedQuery) -> str:
@@ -152,7 +152,7 @@ def find_validation_error(query: PreparedQuery) -> str:
     if wrong:
         return f"Invalid prepared query: {wrong}"
     try:
-        query.render(query.name)
+        query.expand_template(query.name)
     except ValueError as error:
         return f"raft apply failed: failed compiling template: {error}"
     return ""

@@ -193,7 +193,7 @@ class GossipInvariants:
         used.
         """
         beliefs = self._beliefs[core.name]
-        for member in core.members():
+        for member in core.list_members():
             belief = beliefs.get(member.name)
             if belief is not None and not self._may_have_forgotten_member(core, belief, core.now_ns):
                 self._check_incarnation_not_decreased(core, belief, member)

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.impl.gossip.config import LAN, MILLISECOND, SECOND, Config
 from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, OpenStream, SendDatagram
 from splitbrain.impl.gossip.serf import Gossip, join_pool_without_messages
@@ -51,7 +52,7 @@ class LoggedEffect:
     effect: Effect
 
 
-class Pool:
+class Pool(metaclass=KeepsOldNames):
     """A simulated gossip pool, with methods to start agents, advance time, inject faults and inspect
     views."""
 
@@ -99,7 +100,7 @@ class Pool:
         self._run_effects(name, process)
         return process.core
 
-    def start_joined(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
+    def start_and_join_agents(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
         """Start `count` agents named n1, n2, …, join them through n1, and run until all see each other as
         alive. Return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
@@ -107,17 +108,17 @@ class Pool:
             self.start(name, {"role": "test"}, core)
         for name in names[1:]:
             self.join(name, names[0])
-        self.run_until(self.all_agree, 120 * SECOND)
+        self.run_until(self.do_all_agents_agree, 120 * SECOND)
         return names
 
-    def start_acquainted(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
+    def start_agents_already_joined(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
         """Start `count` agents named n1, n2, … that already know each other, without any join messages.
         Return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
         join_pool_without_messages([self.start(name, {"role": "test"}, core) for name in names])
         return names
 
-    def core(self, name: str) -> Gossip:
+    def get_core(self, name: str) -> Gossip:
         return self._processes[name].core
 
     def join(self, name: str, seed: str) -> None:
@@ -182,7 +183,7 @@ class Pool:
         """
         start_ns = self.now_ns
         if not condition() and not self._run_until_time_or_condition(start_ns + limit_ns, condition):
-            raise AssertionError(f"not within {limit_ns / SECOND:.1f} s:\n{self.describe()}")
+            raise AssertionError(f"not within {limit_ns / SECOND:.1f} s:\n{self.describe_member_views()}")
         return self.now_ns - start_ns
 
     def _run_until_time_or_condition(self, end_ns: int, condition: Callable[[], bool]) -> bool:
@@ -200,21 +201,25 @@ class Pool:
 
     # --- inspection
 
-    def status(self, observer: str, name: str) -> str:
+    def get_member_status(self, observer: str, name: str) -> str:
         """Return the status of the member `name` in `observer`'s view, or "unknown"."""
-        member = self.core(observer).get_member(name)
+        member = self.get_core(observer).get_member(name)
         return "unknown" if member is None else member.status
 
     def is_status_seen_by_all(self, name: str, status: str) -> bool:
         """Return whether every other live agent sees the member `name` with this status."""
         return all(
-            self.status(observer, name) == status for observer in self.list_live_agents() if observer != name
+            self.get_member_status(observer, name) == status
+            for observer in self.list_live_agents()
+            if observer != name
         )
 
     def do_all_agents_agree(self) -> bool:
         """Return whether every live agent sees every live agent as alive and not suspect."""
         live = self.list_live_agents()
-        return all(_is_healthy(self.core(observer).get_member(name)) for observer in live for name in live)
+        return all(
+            _is_healthy(self.get_core(observer).get_member(name)) for observer in live for name in live
+        )
 
     def list_member_changes(self, change: str, name: str | None = None) -> list[LoggedEffect]:
         """Return the logged `MemberChanged` effects of the kind `change`, such as "failed". If `name` is
@@ -227,13 +232,13 @@ class Pool:
             and name in (None, each.effect.member.name)
         ]
 
-    def describe(self) -> str:
+    def describe_member_views(self) -> str:
         """Return one line per live agent with the status and incarnation of each member in its view."""
         return "\n".join(
             f"{observer}: "
             + " ".join(
                 f"{member.name}={'suspect' if member.suspect else member.status}@{member.incarnation}"
-                for member in self.core(observer).members()
+                for member in self.get_core(observer).list_members()
             )
             for observer in self.list_live_agents()
         )
@@ -306,7 +311,7 @@ class Pool:
     def _attempt_stream_exchange(
         self, source: str, process: _Process, effect: OpenStream, target: str | None
     ) -> None:
-        if effect.token not in process.core.open_streams or not process.alive:
+        if effect.token not in process.core.pending_stream_tokens or not process.alive:
             return
         if target is None or (source, target) in self._cut or (target, source) in self._cut:
             return
@@ -325,7 +330,7 @@ class Pool:
     def _deliver_stream_result(
         self, name: str, process: _Process, token: int, reply: bytes | None, reason: str
     ) -> None:
-        if token not in process.core.open_streams or not process.alive:
+        if token not in process.core.pending_stream_tokens or not process.alive:
             return
         if process.paused:
             process.inbox.append(partial(self._deliver_stream_result, name, process, token, reply, reason))
@@ -336,13 +341,6 @@ class Pool:
         else:
             process.core.on_stream_reply(token, message, self.now_ns)
         self._run_effects(name, process)
-
-    # The names of earlier releases.
-    input = deliver_input
-    live = list_live_agents
-    changes = list_member_changes
-    seen_by_all = is_status_seen_by_all
-    all_agree = do_all_agents_agree
 
 
 def _is_healthy(member: Member | None) -> bool:

@@ -45,13 +45,13 @@ class ReplicatedStateMachine(Protocol):
     def apply(self, entry: Entry) -> None:
         """Apply the next committed entry, of any kind."""
 
-    def snapshot(self) -> bytes:
+    def encode_snapshot(self) -> bytes:
         """Return the current state as bytes."""
 
     def restore(self, data: bytes) -> None:
         """Replace the state with a snapshot's."""
 
-    def digest(self) -> object:
+    def compute_digest(self) -> object:
         """Return a value that is equal for equal states. It is called after every entry."""
 
     def make_command(self, number: int) -> bytes:
@@ -68,7 +68,7 @@ class ChecksumStateMachine:
     def apply(self, entry: Entry) -> None:
         self._value = zlib.crc32(entry.data, self._value ^ entry.index)
 
-    def snapshot(self) -> bytes:
+    def encode_snapshot(self) -> bytes:
         return self._value.to_bytes(4, "big") * 4
 
     def restore(self, data: bytes) -> None:
@@ -76,7 +76,7 @@ class ChecksumStateMachine:
             raise PropertyViolated("Equal States", f"a snapshot was assembled wrongly: {data!r}")
         self._value = int.from_bytes(data[:4], "big")
 
-    def digest(self) -> object:
+    def compute_digest(self) -> object:
         return self._value
 
     def make_command(self, number: int) -> bytes:
@@ -197,7 +197,7 @@ class Cluster:
     def compute_run_checksum(self) -> int:
         """Return a checksum of the run so far, for testing determinism."""
         states = [
-            (server.id, server.life, server.applied_index, server.machine.digest())
+            (server.id, server.life, server.applied_index, server.machine.compute_digest())
             for server in self.servers.values()
         ]
         summary = (
@@ -466,24 +466,26 @@ class Cluster:
             self.reached["snapshots installed"] += 1
             machine.restore(effects.snapshot.data)
             server.applied_index = effects.snapshot.index
-            invariants.check_state_digest(server.id, server.applied_index, machine.digest())
+            invariants.check_state_digest(server.id, server.applied_index, machine.compute_digest())
         for entry in effects.apply:
             machine.apply(entry)
-            invariants.check_state_digest(server.id, entry.index, machine.digest())
+            invariants.check_state_digest(server.id, entry.index, machine.compute_digest())
             server.applied_index = entry.index
         assert server.core is not None
         server.core.on_applied(server.applied_index)
 
     # ---- Network
 
-    def cut(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
+    def cut_links(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
         """Drop all messages on these directed (source, target) links."""
         self._cut |= dict.fromkeys(links)
 
     def partition(self, *parts: Iterable[ServerId]) -> None:
         """Cut all links between servers in different groups. Each of `parts` is a group of server ids."""
         groups = [list(part) for part in parts]
-        self.cut((a, b) for one in groups for other in groups if one is not other for a in one for b in other)
+        self.cut_links(
+            (a, b) for one in groups for other in groups if one is not other for a in one for b in other
+        )
 
     def restore_links(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
         """Restore these directed links."""

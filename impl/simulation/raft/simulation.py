@@ -175,7 +175,7 @@ class Simulation(Cluster):
         links = [(server.id, other) for other in self.list_other_servers(server.id)]
         if random() < 0.7:
             links += [(other, server.id) for other in self.list_other_servers(server.id)]
-        self.cut(links)
+        self.cut_links(links)
         duration_ns = int(random() * 4 * self.config.heartbeat_timeout_ns)
         self.schedule(self.now_ns + duration_ns, _call_action, self.restore_links, links)
 
@@ -230,7 +230,7 @@ class Simulation(Cluster):
                 deaf = random.random() < 0.5
                 links = [(other, one) if deaf else (one, other) for other in names]
         self.heal()
-        self.cut(links)
+        self.cut_links(links)
 
     def _heal_partition(self, random: Random) -> None:
         self.heal()
@@ -280,7 +280,7 @@ class Simulation(Cluster):
             write if isinstance(write, Snapshot) else write.snapshot for write in server.disk.writing
         ]
         if index > max(snapshot.index if snapshot else 0 for snapshot in snapshots):
-            data = server.machine.snapshot()
+            data = server.machine.encode_snapshot()
             self.start_write(server, Snapshot(index, core.term_at(index), core.configuration_at(index), data))
 
 

@@ -52,7 +52,9 @@ def test_a_tree_may_be_written_if_each_key_that_could_be_in_it_may(
 ) -> None:
     holder = Authorizer(rules, default_allows, "")
     below = [prefix + "".join(rest) for length in range(5) for rest in product("ab/.", repeat=length)]
-    assert holder.can_write_tree(prefix) == all(holder.is_allowed(Access.WRITE, "key", key) for key in below)
+    assert holder.can_write_all_keys_with_prefix(prefix) == all(
+        holder.is_allowed(Access.WRITE, "key", key) for key in below
+    )
 
 
 @pytest.mark.parametrize(("denied", "asked"), [("pay", "PAY"), ("Pay", "pay"), ("Pay", "paY")])
@@ -108,7 +110,7 @@ def test_mesh_and_peering_follow_the_operators_rule_without_one_of_their_own() -
 
 def test_a_denial_names_the_accessor_and_what_is_lacking() -> None:
     with pytest.raises(PermissionDenied) as raised:
-        authority().require(Access.WRITE, "key", "a")
+        authority().require_access(Access.WRITE, "key", "a")
     assert str(raised.value) == (
         "Permission denied: token with AccessorID '6a1253d2-1785-24fd-91c2-f8e78c745511' "
         "lacks permission 'key:write' on \"a\""

@@ -46,12 +46,12 @@ class Resolver:
             for of, state in states.items()
         )
         command = Register(Node(node, address=address, meta=meta or {}), services, checks)
-        assert asyncio.run(self.agent.request(command, DEFAULT)).result == ""
+        assert asyncio.run(self.agent.send_request(command, DEFAULT)).result == ""
 
     def ask(self, name: str, kind: str = "A", *, stream: bool = False, edns: int | None = None) -> Any:
         query = dns.message.make_query(name, kind, payload=edns)
         answer = answer_dns_query(
-            self.agent, random.Random(1), query.to_wire(), client="10.1.0.2", stream=stream
+            self.agent, random.Random(1), query.to_wire(), client="10.1.0.2", is_tcp=stream
         )
         wire = asyncio.run(answer)
         assert wire is not None
@@ -228,7 +228,7 @@ QUERY = dns.message.make_query("web.service.consul", "SRV").to_wire()
 )
 def test_whatever_comes_is_answered_or_dropped(message: bytes) -> None:
     answer = asyncio.run(
-        answer_dns_query(Resolver().agent, random.Random(1), message, client="", stream=False)
+        answer_dns_query(Resolver().agent, random.Random(1), message, client="", is_tcp=False)
     )
     if answer is None:
         assert len(message) < 12 or message[2] & 0x80
@@ -241,7 +241,7 @@ def test_a_client_cannot_change_anything() -> None:
     update = dns.update.UpdateMessage("consul")
     update.add("web.service", 300, "A", "10.1.0.9")
     wire = asyncio.run(
-        answer_dns_query(Resolver().agent, random.Random(1), update.to_wire(), client="", stream=False)
+        answer_dns_query(Resolver().agent, random.Random(1), update.to_wire(), client="", is_tcp=False)
     )
     assert wire is not None
     assert dns.message.from_wire(wire).rcode() == dns.rcode.NOTIMP
@@ -268,7 +268,7 @@ def test_thirty_questions_are_a_mistake(resolver: Resolver) -> None:
     query = dns.message.make_query("web.service.consul", "A")
     query.question *= 30
     wire = asyncio.run(
-        answer_dns_query(resolver.agent, random.Random(1), query.to_wire(), client="", stream=False)
+        answer_dns_query(resolver.agent, random.Random(1), query.to_wire(), client="", is_tcp=False)
     )
     assert wire is not None
     assert dns.message.from_wire(wire).rcode() == dns.rcode.FORMERR
@@ -283,9 +283,12 @@ def test_a_prepared_query_has_a_name_and_the_nearest_first(resolver: Resolver) -
     for name, ttl in (("geo.web", "7s"), ("near", ""), ("ever", "999999h")):
         wanted = ServiceQuery("web", near="_ip" if name == "near" else "")
         query = PreparedQuery(f"id of {name}", name, service=wanted, dns=DnsOptions(ttl))
-        assert asyncio.run(resolver.agent.request(PutPreparedQuery(query, is_new=True), DEFAULT)).result == ""
+        assert (
+            asyncio.run(resolver.agent.send_request(PutPreparedQuery(query, is_new=True), DEFAULT)).result
+            == ""
+        )
     places = tuple(NodeCoordinate(f"db{n}", Coordinate((x,))) for n, x in ((1, 0.9), (2, 0.1), (3, 0.2)))
-    asyncio.run(resolver.agent.request(WriteCoordinates(places), DEFAULT))
+    asyncio.run(resolver.agent.send_request(WriteCoordinates(places), DEFAULT))
     assert resolver.told("geo.web.query.consul") == ["10.1.0.1", "10.1.0.3", "10.9.0.2"]
     assert resolver.told("_geo.web._tcp.query.dc1.consul", "SRV")[0] == "1 1 80 db1.node.dc1.consul."
     assert resolver.ask("geo.web.query.consul").answer[0].ttl == 7

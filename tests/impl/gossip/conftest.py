@@ -123,7 +123,7 @@ class SocketAgent(asyncio.DatagramProtocol):
             async with asyncio.timeout(seconds), self.changed:
                 await self.changed.wait_for(condition)
         except TimeoutError:
-            members = {member.name: member.status for member in self.core.members()}
+            members = {member.name: member.status for member in self.core.list_members()}
             raise AssertionError(
                 f"not within {seconds} s; members are {members}; {self.effects[-5:]}"
             ) from None

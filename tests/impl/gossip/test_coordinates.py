@@ -249,11 +249,11 @@ def test_what_is_no_coordinate_in_an_ack_is_malformed(payload: bytes, why: str) 
 
 def test_a_pool_learns_its_distances_by_its_probes_and_forgets_who_is_gone() -> None:
     pool = Pool(1, latency_ns=(5 * MILLISECOND, 5 * MILLISECOND))
-    names = pool.start_joined(5)
+    names = pool.start_and_join_agents(5)
     pool.run(120 * SECOND)
-    first = pool.core("n1")
+    first = pool.get_core("n1")
     for name in names:
-        told, real = first.get_member_coordinate(name), pool.core(name).coordinate
+        told, real = first.get_member_coordinate(name), pool.get_core(name).coordinate
         assert told is not None and math.dist(told.vector, real.vector) < 0.001
         assert name == "n1" or first.coordinate.distance_to(told) == pytest.approx(0.010, rel=0.2)
     pool.kill("n5")
@@ -261,4 +261,4 @@ def test_a_pool_learns_its_distances_by_its_probes_and_forgets_who_is_gone() -> 
     assert first.get_member_coordinate("n5") is not None
     pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n5", True, now_ns))
     pool.run(LAN.broadcast_timeout_ns)
-    assert all(pool.core(name).get_member_coordinate("n5") is None for name in pool.list_live_agents())
+    assert all(pool.get_core(name).get_member_coordinate("n5") is None for name in pool.list_live_agents())

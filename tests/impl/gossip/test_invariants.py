@@ -136,7 +136,7 @@ def test_an_agents_own_incarnation_does_not_go_back_while_it_runs(
 
 def unnoticed(pool: Pool, incarnation: int) -> None:
     """n1 comes to know another incarnation of n2, without a word."""
-    node = pool.core("n1")._table.get("n2")
+    node = pool.get_core("n1")._table.get("n2")
     assert node is not None
     node.incarnation = incarnation
 
@@ -151,12 +151,12 @@ def unnoticed(pool: Pool, incarnation: int) -> None:
 def test_a_sweep_sees_what_was_not_told(wrong: Callable[[Pool], None], name: str) -> None:
     invariants = GossipInvariants()
     pool = Pool(1)
-    names = pool.start_joined(3, invariants.instrument_core_class(Gossip))
+    names = pool.start_and_join_agents(3, invariants.instrument_core_class(Gossip))
     for each in names:
-        invariants.check_all_member_incarnations(pool.core(each))
+        invariants.check_all_member_incarnations(pool.get_core(each))
     wrong(pool)
     with pytest.raises(PropertyViolated, match=name):
-        invariants.check_all_member_incarnations(pool.core("n1"))
+        invariants.check_all_member_incarnations(pool.get_core("n1"))
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -164,7 +164,7 @@ def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
     invariants = GossipInvariants()
     core = invariants.instrument_core_class(Gossip)
     pool = Pool(seed)
-    names = pool.start_joined(7, core)
+    names = pool.start_and_join_agents(7, core)
     random = Random(seed)
     for _ in range(8):
         chosen = random.sample(names, 3)
@@ -186,6 +186,6 @@ def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
                 pool.join(name, next(other for other in names if other != name))
         pool.run(10 * SECOND)
         for name in names:
-            invariants.check_all_member_incarnations(pool.core(name))
+            invariants.check_all_member_incarnations(pool.get_core(name))
     assert invariants.violation is None
     assert pool.list_member_changes("failed")

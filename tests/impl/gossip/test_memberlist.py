@@ -95,7 +95,7 @@ class Play:
         return self.pings()[0]
 
     def suspects(self) -> list[str]:
-        return [member.name for member in self.core.members() if member.suspect]
+        return [member.name for member in self.core.list_members() if member.suspect]
 
     def warnings(self) -> str:
         return "\n".join(effect.text for effect in self.others if isinstance(effect, LogWarning))

@@ -24,18 +24,18 @@ from splitbrain.impl.simulation.gossip.pool import Pool
 def test_without_faults_nobody_is_failed(loss: float) -> None:
     """Nor ever suspect, if no packet is lost either."""
     pool = Pool(5, loss=loss)
-    pool.start_joined(8)
+    pool.start_and_join_agents(8)
     pool.run(300 * SECOND)
     assert not pool.list_member_changes("failed")
     assert loss or not pool.list_member_changes("suspected")
-    pool.run_until(pool.all_agree, 30 * SECOND)
+    pool.run_until(pool.do_all_agents_agree, 30 * SECOND)
 
 
 def test_one_seed_gives_one_history() -> None:
     histories = []
     for _ in range(2):
         pool = Pool(11, loss=0.1)
-        names = pool.start_joined(5)
+        names = pool.start_and_join_agents(5)
         pool.partition(names[:2], names[2:])
         pool.run(20 * SECOND)
         pool.heal()
@@ -49,10 +49,10 @@ def test_one_seed_gives_one_history() -> None:
 def test_a_death_is_seen_by_all_within_its_bound(config: Config, count: int) -> None:
     for seed in range(3):
         pool = Pool(seed, config, loss=0.02)
-        pool.start_joined(count)
+        pool.start_and_join_agents(count)
         pool.kill("n2")
         limit_ns = formulas.compute_failure_detection_bound_ns(config, count)
-        pool.run_until(partial(pool.seen_by_all, "n2", "failed"), limit_ns)
+        pool.run_until(partial(pool.is_status_seen_by_all, "n2", "failed"), limit_ns)
         pool.run(90 * SECOND)
         assert pool.is_status_seen_by_all("n2", "failed"), "the dead stay dead"
 
@@ -62,21 +62,23 @@ def test_a_death_is_seen_by_all_within_its_bound(config: Config, count: int) -> 
 def test_a_healed_partition_converges_within_its_bound(minority: int, cut_seconds: int) -> None:
     for seed in range(3):
         pool = Pool(seed)
-        names = pool.start_joined(5)
+        names = pool.start_and_join_agents(5)
         pool.partition(names[:minority], names[minority:])
         pool.run(cut_seconds * SECOND)
         pool.heal()
-        pool.run_until(pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND))
+        pool.run_until(
+            pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND)
+        )
 
 
 def sees_alive(pool: Pool, one: str, other: str) -> bool:
-    return pool.status(one, other) == "alive"
+    return pool.get_member_status(one, other) == "alive"
 
 
 def test_two_members_alone_find_each_other_among_the_dead_within_the_bound() -> None:
     for seed in range(40):
         pool = Pool(seed)
-        names = pool.start_joined(5)
+        names = pool.start_and_join_agents(5)
         pool.partition(names[:1], names[1:])
         pool.run(60 * SECOND)
         for name in names[1:4]:
@@ -92,12 +94,12 @@ def test_two_members_alone_find_each_other_among_the_dead_within_the_bound() -> 
 
 def test_nobody_within_a_part_is_failed_by_its_own_part() -> None:
     pool = Pool(3)
-    names = pool.start_joined(6)
+    names = pool.start_and_join_agents(6)
     pool.partition(names[:3], names[3:])
     pool.run(60 * SECOND)
     for observer in names:
         own = names[:3] if observer in names[:3] else names[3:]
-        assert [name for name in names if pool.status(observer, name) == "alive"] == own
+        assert [name for name in names if pool.get_member_status(observer, name) == "alive"] == own
 
 
 steps = st.lists(
@@ -116,7 +118,7 @@ def test_after_any_schedule_of_faults_the_living_agree_about_the_living_and_the_
     schedule: list[tuple[str, list[int], int]], seed: int
 ) -> None:
     pool = Pool(seed)
-    names = pool.start_joined(5)
+    names = pool.start_and_join_agents(5)
     killed: list[str] = []
     for kind, numbers, seconds in schedule:
         chosen = [names[number] for number in numbers]
@@ -200,19 +202,19 @@ def _medians(count: int, seeds: range) -> dict[str, float]:
         pool.run(1 * SECOND)
         for name in names[1:]:
             pool.join(name, "n1")
-        times["all join"].append(pool.run_until(pool.all_agree, 60 * SECOND) / SECOND)
+        times["all join"].append(pool.run_until(pool.do_all_agents_agree, 60 * SECOND) / SECOND)
         pool.start("late")
         pool.join("late", "n2")
-        times["one joins"].append(pool.run_until(pool.all_agree, 60 * SECOND) / SECOND)
+        times["one joins"].append(pool.run_until(pool.do_all_agents_agree, 60 * SECOND) / SECOND)
         pool.run(5 * SECOND)
         pool.deliver_input("late", lambda core, now_ns: core.leave(now_ns))
-        left = pool.run_until(partial(pool.seen_by_all, "late", "left"), 60 * SECOND)
+        left = pool.run_until(partial(pool.is_status_seen_by_all, "late", "left"), 60 * SECOND)
         times["leave"].append(left / SECOND)
         pool.run(5 * SECOND)
         pool.kill("late")
         start_ns = pool.now_ns
         pool.kill("n3")
-        failed = pool.run_until(partial(pool.seen_by_all, "n3", "failed"), 60 * SECOND)
+        failed = pool.run_until(partial(pool.is_status_seen_by_all, "n3", "failed"), 60 * SECOND)
         times["failed"].append(failed / SECOND)
         times["suspect"].append((pool.list_member_changes("suspected", "n3")[0].time_ns - start_ns) / SECOND)
     return {name: statistics.median(values) for name, values in times.items()}
@@ -250,13 +252,13 @@ def test_a_partition_heals_as_fast_as_with_real_serf(
     times = []
     for seed in range(5):
         pool = Pool(seed)
-        names = pool.start_joined(10)
+        names = pool.start_and_join_agents(10)
         pool.run(5 * SECOND - pool.now_ns)
         pool.partition(names[:5], names[5:])
         pool.run(cut_seconds * SECOND)
         assert len(pool.list_member_changes("failed")) == 50
         pool.heal()
-        times.append(pool.run_until(pool.all_agree, 60 * SECOND) / SECOND)
+        times.append(pool.run_until(pool.do_all_agents_agree, 60 * SECOND) / SECOND)
     assert statistics.median(times) == pytest.approx(serf_seconds, abs=tolerance)
 
 
@@ -287,12 +289,14 @@ def heals(core: type[Gossip]) -> bool:
     """Whether long cuts heal within the bound."""
     for seed in range(5):
         pool = Pool(seed)
-        names = pool.start_joined(5, core)
+        names = pool.start_and_join_agents(5, core)
         pool.partition(names[:2], names[2:])
         pool.run(30 * SECOND)
         pool.heal()
         try:
-            pool.run_until(pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 5, 30 * SECOND))
+            pool.run_until(
+                pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 5, 30 * SECOND)
+            )
         except AssertionError:
             return False
     return True
@@ -301,7 +305,7 @@ def heals(core: type[Gossip]) -> bool:
 def trusts_beyond_a_bad_link(core: type[Gossip]) -> bool:
     """Whether two members who reach each other only through others leave each other alone."""
     pool = Pool(1)
-    pool.start_joined(5, core)
+    pool.start_and_join_agents(5, core)
     pool.partition(["n1"], ["n2"])
     pool.run(60 * SECOND)
     return not pool.list_member_changes("suspected")
@@ -310,19 +314,19 @@ def trusts_beyond_a_bad_link(core: type[Gossip]) -> bool:
 def buries_nobody_after_a_heal(core: type[Gossip]) -> bool:
     """Whether the heal of a long cut makes no member fail that is up and connected."""
     pool = Pool(1)
-    names = pool.start_joined(6, core)
+    names = pool.start_and_join_agents(6, core)
     pool.partition(names[:3], names[3:])
     pool.run(30 * SECOND)
     pool.heal()
     before = len(pool.list_member_changes("failed"))
-    pool.run_until(pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND))
+    pool.run_until(pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND))
     return len(pool.list_member_changes("failed")) == before
 
 
 def doubts_the_dead_until_they_are_failed(core: type[Gossip]) -> bool:
     """Whether nobody takes back the suspicion of a dead member, which would put off its end."""
     pool = Pool(1)
-    pool.start_joined(4, core)
+    pool.start_and_join_agents(4, core)
     pool.kill("n2")
     pool.run_until(
         lambda: pool.is_status_seen_by_all("n2", "failed"),

@@ -130,7 +130,7 @@ async def join(first: SerfAgent, second: SerfAgent, ours: Any) -> None:
 
 def statuses(agent: Any, **expected: str) -> Callable[[], bool]:
     def hold() -> bool:
-        return {member.name: member.status for member in agent.core.members()} == expected
+        return {member.name: member.status for member in agent.core.list_members()} == expected
 
     return hold
 
@@ -291,7 +291,9 @@ def test_real_agents_exchange_our_keys_and_we_theirs(tmp_path: Path) -> None:
             await serf.run("keys", "-install", NEW)
             await serf.run("keys", "-use", NEW)
             assert [b64encode(key).decode() for key in ours.keys.keyring.keys] == [NEW, OLD]
-            answers = await ours.query(keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0)
+            answers = await ours.send_query_and_collect_responses(
+                keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0
+            )
             assert answers.asked == 2
             reports = {
                 name: keys.decode_keyring_response(payload) for name, payload in answers.payloads.items()
@@ -313,7 +315,7 @@ def test_a_real_agent_without_our_key_stays_outside(tmp_path: Path) -> None:
                 await stranger.start("-encrypt", NEW)
                 joined, _ = await stranger.tried("join", f"{SUBNET}.3")
                 assert not joined
-                assert {member.name for member in ours.gossip.members()} == {"serf", "ours"}
+                assert {member.name for member in ours.gossip.list_members()} == {"serf", "ours"}
             finally:
                 await stranger.kill()
 

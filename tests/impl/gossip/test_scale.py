@@ -13,7 +13,7 @@ AGENTS = 100
 
 def _pool(seed: int) -> Pool:
     pool = Pool(seed)
-    pool.start_acquainted(AGENTS)
+    pool.start_agents_already_joined(AGENTS)
     pool.run(2 * SECOND)
     return pool
 
@@ -22,7 +22,7 @@ def test_agents_that_were_acquainted_agree_and_own_what_they_change() -> None:
     pool = _pool(1)
     assert pool.do_all_agents_agree()
     pool.deliver_input("n1", lambda core, now_ns: core.set_tags({"role": "other"}, now_ns))
-    first, second = pool.core("n1").get_member("n1"), pool.core("n2").get_member("n1")
+    first, second = pool.get_core("n1").get_member("n1"), pool.get_core("n2").get_member("n1")
     assert first is not None and second is not None
     assert (first.tags, second.tags) == ({"role": "other"}, {"role": "test"}), "the news is still to come"
 
@@ -32,7 +32,7 @@ def test_a_join_is_known_to_all_within_the_bound() -> None:
     pool.start("new")
     pool.join("new", "n1")
     limit_ns = formulas.compute_dissemination_bound_ns(LAN, AGENTS + 1)
-    pool.run_until(partial(pool.seen_by_all, "new", "alive"), limit_ns)
+    pool.run_until(partial(pool.is_status_seen_by_all, "new", "alive"), limit_ns)
 
 
 def test_a_kill_is_detected_within_its_bounds() -> None:
@@ -40,7 +40,8 @@ def test_a_kill_is_detected_within_its_bounds() -> None:
     killed_ns = pool.now_ns
     pool.kill("n7")
     pool.run_until(
-        partial(pool.seen_by_all, "n7", "failed"), formulas.compute_failure_detection_bound_ns(LAN, AGENTS)
+        partial(pool.is_status_seen_by_all, "n7", "failed"),
+        formulas.compute_failure_detection_bound_ns(LAN, AGENTS),
     )
     shortest_ns = formulas.compute_suspicion_timeout_min_ns(
         LAN.suspicion_multiplier, AGENTS, LAN.probe_interval_ns
@@ -77,8 +78,8 @@ def test_a_push_pull_that_tells_nothing_new_is_neither_written_nor_read_anew() -
 
 def test_what_is_new_in_a_push_pull_is_taken_in_although_the_rest_is_not() -> None:
     pool = Pool(7)
-    pool.start_acquainted(AGENTS)
-    first, second = pool.core("n1"), pool.core("n2")
+    pool.start_agents_already_joined(AGENTS)
+    first, second = pool.get_core("n1"), pool.get_core("n2")
     first.set_tags({"role": "other"}, pool.now_ns)
     first.join([("10.0.0.2", 7946)], pool.now_ns)
     request = next(each.request for each in first.take_effects() if isinstance(each, OpenStream))

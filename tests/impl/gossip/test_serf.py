@@ -42,7 +42,7 @@ def events(pool: Pool, node: str) -> list[tuple[str, bytes]]:
 
 def test_who_leaves_has_left_everywhere_and_was_never_doubted() -> None:
     pool = Pool(1)
-    pool.start_joined(5)
+    pool.start_and_join_agents(5)
     pool.deliver_input("n3", lambda core, now_ns: core.leave(now_ns))
     took_ns = pool.run_until(lambda: LeaveFinished() in [each.effect for each in pool.happened], 12 * SECOND)
     pool.kill("n3")
@@ -63,7 +63,7 @@ def test_who_is_alone_has_left_at_once() -> None:
 
 def test_who_cannot_tell_anybody_still_leaves_in_bounded_time() -> None:
     pool = Pool(1)
-    names = pool.start_joined(3)
+    names = pool.start_and_join_agents(3)
     pool.partition(["n3"], names[:2])
     pool.deliver_input("n3", lambda core, now_ns: core.leave(now_ns))
     limit_ns = 2 * LAN.broadcast_timeout_ns + LAN.leave_propagate_delay_ns
@@ -72,15 +72,15 @@ def test_who_cannot_tell_anybody_still_leaves_in_bounded_time() -> None:
 
 def test_who_announces_its_own_death_has_left_even_if_its_intent_was_lost() -> None:
     pool = Pool(1)
-    pool.start_joined(2)
+    pool.start_and_join_agents(2)
     death = wire.encode(wire.Dead(1, "n2", "n2"))
     pool.deliver_input("n1", lambda core, now_ns: core.on_datagram(death, ("10.0.0.2", 7946), now_ns))
-    assert pool.status("n1", "n2") == "left"
+    assert pool.get_member_status("n1", "n2") == "left"
 
 
 def test_who_dies_has_failed_and_force_leave_makes_it_left_everywhere() -> None:
     pool = Pool(1)
-    pool.start_joined(4)
+    pool.start_and_join_agents(4)
     pool.kill("n4")
     pool.run_until(lambda: pool.is_status_seen_by_all("n4", "failed"), 60 * SECOND)
     pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n4", False, now_ns))
@@ -89,7 +89,7 @@ def test_who_dies_has_failed_and_force_leave_makes_it_left_everywhere() -> None:
 
 def test_force_leave_with_prune_forgets_the_member() -> None:
     pool = Pool(1)
-    pool.start_joined(4)
+    pool.start_and_join_agents(4)
     pool.kill("n4")
     pool.run_until(lambda: pool.is_status_seen_by_all("n4", "failed"), 60 * SECOND)
     pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n4", True, now_ns))
@@ -98,9 +98,9 @@ def test_force_leave_with_prune_forgets_the_member() -> None:
 
 def test_force_leave_of_a_live_member_is_refuted_by_it() -> None:
     pool = Pool(1)
-    pool.start_joined(4)
+    pool.start_and_join_agents(4)
     pool.deliver_input("n1", lambda core, now_ns: core.force_leave("n4", False, now_ns))
-    assert pool.status("n1", "n4") == "leaving"
+    assert pool.get_member_status("n1", "n4") == "leaving"
     pool.run(5 * SECOND)
     assert pool.is_status_seen_by_all("n4", "alive")
 
@@ -113,16 +113,16 @@ def test_force_leave_says_whether_the_member_is_known() -> None:
 
 def test_an_intent_that_is_not_newer_is_void() -> None:
     pool = Pool(1)
-    pool.start_joined(2)
+    pool.start_and_join_agents(2)
     told(pool, "n1", JoinIntent(20, "n2"))
     told(pool, "n1", LeaveIntent(20, "n2"))
-    assert pool.status("n1", "n2") == "alive"
+    assert pool.get_member_status("n1", "n2") == "alive"
     told(pool, "n1", LeaveIntent(21, "n2"))
-    assert pool.status("n1", "n2") == "leaving"
+    assert pool.get_member_status("n1", "n2") == "leaving"
     told(pool, "n1", JoinIntent(21, "n2"))
-    assert pool.status("n1", "n2") == "leaving"
+    assert pool.get_member_status("n1", "n2") == "leaving"
     told(pool, "n1", JoinIntent(22, "n2"))
-    assert pool.status("n1", "n2") == "alive"
+    assert pool.get_member_status("n1", "n2") == "alive"
 
 
 def test_an_intent_may_come_before_its_member() -> None:
@@ -131,7 +131,7 @@ def test_an_intent_may_come_before_its_member() -> None:
     pool.start("n2")
     told(pool, "n1", LeaveIntent(50, "n2"))
     pool.join("n1", "n2")
-    pool.run_until(lambda: pool.status("n1", "n2") == "leaving", 5 * SECOND)
+    pool.run_until(lambda: pool.get_member_status("n1", "n2") == "leaving", 5 * SECOND)
 
 
 def test_intents_of_members_that_never_come_are_forgotten() -> None:
@@ -141,7 +141,7 @@ def test_intents_of_members_that_never_come_are_forgotten() -> None:
     told(pool, "n1", LeaveIntent(50, "n2"))
     pool.run(LAN.recent_intent_timeout_ns + LAN.reap_interval_ns)
     pool.join("n1", "n2")
-    pool.run_until(lambda: pool.status("n1", "n2") == "alive", 5 * SECOND)
+    pool.run_until(lambda: pool.get_member_status("n1", "n2") == "alive", 5 * SECOND)
 
 
 # --- coming back
@@ -149,20 +149,20 @@ def test_intents_of_members_that_never_come_are_forgotten() -> None:
 
 def test_who_left_comes_back_under_its_name() -> None:
     pool = Pool(1)
-    pool.start_joined(4)
+    pool.start_and_join_agents(4)
     pool.deliver_input("n4", lambda core, now_ns: core.leave(now_ns))
     pool.run(5 * SECOND)
     pool.kill("n4")
     pool.start("n4")
     pool.join("n4", "n2")
-    pool.run_until(pool.all_agree, 10 * SECOND)
+    pool.run_until(pool.do_all_agents_agree, 10 * SECOND)
 
 
 @pytest.mark.parametrize("down_seconds", [1, 20, 100])
 def test_who_died_comes_back_at_its_address_above_its_old_incarnation(down_seconds: int) -> None:
     """memberlist #311: its own count begins at 1 again."""
     pool = Pool(down_seconds)
-    pool.start_joined(4)
+    pool.start_and_join_agents(4)
     pool.deliver_input("n4", lambda core, now_ns: core.set_tags({"a": "b"}, now_ns))
     pool.run(2 * SECOND)
     pool.kill("n4")
@@ -170,10 +170,10 @@ def test_who_died_comes_back_at_its_address_above_its_old_incarnation(down_secon
     pool.start("n4", {"life": "second"})
     pool.join("n4", "n2")
     # A failed member at an address where something answers is also found by a reconnect.
-    pool.run_until(pool.all_agree, 60 * SECOND)
+    pool.run_until(pool.do_all_agents_agree, 60 * SECOND)
     pool.run(5 * SECOND)
     for observer in ("n1", "n2", "n3"):
-        member = pool.core(observer).get_member("n4")
+        member = pool.get_core(observer).get_member("n4")
         assert member is not None
         assert member.tags == {"life": "second"}
 
@@ -181,23 +181,23 @@ def test_who_died_comes_back_at_its_address_above_its_old_incarnation(down_secon
 def test_failed_members_are_tried_again_until_they_answer() -> None:
     """serf.go `reconnect`: memberlist has forgotten each other by then."""
     pool = Pool(1)
-    names = pool.start_joined(4)
+    names = pool.start_and_join_agents(4)
     pool.partition(names[:2], names[2:])
     pool.run(300 * SECOND)
     assert len(pool.list_member_changes("failed")) == 8
     pool.heal()
-    pool.run_until(pool.all_agree, 60 * SECOND)
+    pool.run_until(pool.do_all_agents_agree, 60 * SECOND)
 
 
 def test_members_that_left_are_not_tried_again() -> None:
     pool = Pool(1)
-    pool.start_joined(2)
+    pool.start_and_join_agents(2)
     pool.deliver_input("n2", lambda core, now_ns: core.leave(now_ns))
     pool.run(5 * SECOND)
     sent = pool.datagrams
     pool.run(300 * SECOND)
-    assert pool.status("n1", "n2") == "left"
-    assert not pool.core("n1").open_streams
+    assert pool.get_member_status("n1", "n2") == "left"
+    assert not pool.get_core("n1").pending_stream_tokens
     # The leaver's own probes of n1, which answers, are all that is left.
     assert pool.datagrams - sent <= 2 * 300 + 2
 
@@ -205,16 +205,16 @@ def test_members_that_left_are_not_tried_again() -> None:
 def test_failed_members_are_forgotten_after_the_reconnect_timeout_and_left_ones_after_theirs() -> None:
     config = replace(LAN, reconnect_timeout_ns=60 * SECOND, tombstone_timeout_ns=120 * SECOND)
     pool = Pool(1, config)
-    pool.start_joined(4)
+    pool.start_and_join_agents(4)
     pool.kill("n4")
     pool.deliver_input("n3", lambda core, now_ns: core.leave(now_ns))
     pool.run(5 * SECOND)
     pool.kill("n3")
     pool.run(100 * SECOND)
-    assert pool.status("n1", "n4") == "unknown"
-    assert pool.status("n1", "n3") == "left"
+    assert pool.get_member_status("n1", "n4") == "unknown"
+    assert pool.get_member_status("n1", "n3") == "left"
     pool.run(60 * SECOND)
-    assert pool.status("n1", "n3") == "unknown"
+    assert pool.get_member_status("n1", "n3") == "unknown"
     assert {each.node for each in pool.list_member_changes("reaped", "n3")} == {"n1", "n2"}
 
 
@@ -252,18 +252,18 @@ def test_who_is_leaving_cannot_join() -> None:
 
 def test_new_tags_reach_everyone() -> None:
     pool = Pool(1)
-    names = pool.start_joined(5)
+    names = pool.start_and_join_agents(5)
     pool.deliver_input("n2", lambda core, now_ns: core.set_tags({"role": "server", "port": "8300"}, now_ns))
     pool.run_until(lambda: len(pool.list_member_changes("updated", "n2")) == 5, 5 * SECOND)
     for name in names:
-        member = pool.core(name).get_member("n2")
+        member = pool.get_core(name).get_member("n2")
         assert member is not None
         assert member.tags == {"role": "server", "port": "8300"}
 
 
 def test_who_has_left_has_no_new_tags() -> None:
     pool = Pool(1)
-    pool.start_joined(3)
+    pool.start_and_join_agents(3)
     pool.deliver_input("n1", lambda core, now_ns: core.leave(now_ns))
     pool.run_until(lambda: len(pool.list_member_changes("left", "n1")) == 3, 10 * SECOND)
     pool.deliver_input("n1", lambda core, now_ns: core.set_tags({"role": "server"}, now_ns))
@@ -282,7 +282,7 @@ def test_tags_that_do_not_fit_and_names_that_cannot_be_are_refused() -> None:
 
 def test_a_user_event_reaches_everyone_once() -> None:
     pool = Pool(1)
-    names = pool.start_joined(6)
+    names = pool.start_and_join_agents(6)
     pool.deliver_input("n2", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.deliver_input("n3", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
     pool.run(60 * SECOND)
@@ -292,7 +292,7 @@ def test_a_user_event_reaches_everyone_once() -> None:
 
 def test_a_user_event_that_was_missed_comes_with_a_push_pull() -> None:
     pool = Pool(1)
-    names = pool.start_joined(4)
+    names = pool.start_and_join_agents(4)
     pool.partition(["n4"], names[:3])
     pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.run(3 * SECOND)
@@ -305,7 +305,7 @@ def test_a_user_event_that_was_missed_comes_with_a_push_pull() -> None:
 def test_user_events_from_before_a_join_are_not_delivered() -> None:
     """Serf's `Join` with ignoreOld, as Consul calls it."""
     pool = Pool(1)
-    pool.start_joined(3)
+    pool.start_and_join_agents(3)
     pool.deliver_input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.run(60 * SECOND)
     pool.start("n4")
@@ -329,7 +329,7 @@ def test_a_user_event_that_does_not_fit_is_refused() -> None:
 def test_that_somebody_stays_after_all_is_told() -> None:
     """Whoever asks only the living else never asks him again."""
     pool = Pool(1)
-    pool.start_joined(2)
+    pool.start_and_join_agents(2)
     told(pool, "n1", LeaveIntent(100, "n2"))
     pool.happened.clear()
     told(pool, "n1", JoinIntent(101, "n2"))
@@ -339,8 +339,8 @@ def test_that_somebody_stays_after_all_is_told() -> None:
 
 def test_somebody_elses_name_that_is_not_wanted_says_nothing_of_ours() -> None:
     pool = Pool(1)
-    pool.start_joined(2)
-    core = pool.core("n1")
+    pool.start_and_join_agents(2)
+    core = pool.get_core("n1")
     core.reject_members = lambda news: dict.fromkeys(news, "of another datacenter")
     known = core.get_member("n2")
     assert known is not None
@@ -360,10 +360,10 @@ def test_somebody_elses_name_that_is_not_wanted_says_nothing_of_ours() -> None:
 def test_whoever_has_new_tags_is_not_judged_by_the_old() -> None:
     """A cluster whose id had changed was told of the old one, and took itself for somebody else's."""
     pool = Pool(1)
-    pool.start_joined(3)
-    core, source = pool.core("n1"), ("10.0.0.3", 7946)
+    pool.start_and_join_agents(3)
+    core, source = pool.get_core("n1"), ("10.0.0.3", 7946)
     asked = wire.PushPull(False, (), b"")
-    old = StreamReader().feed(pool.core("n3").on_stream_request(asked, ("10.0.0.1", 7946), pool.now_ns))
+    old = StreamReader().feed(pool.get_core("n3").on_stream_request(asked, ("10.0.0.1", 7946), pool.now_ns))
     assert isinstance(old, wire.PushPull)
     for name in ("n1", "n2"):
         pool.deliver_input(name, lambda core, now_ns: core.set_tags({"cluster": "new"}, now_ns))
@@ -375,4 +375,4 @@ def test_whoever_has_new_tags_is_not_judged_by_the_old() -> None:
     packet = wire.encode_packet([wire.encode(one) for one in alive], checksum=False)
     pool.deliver_input("n1", lambda core, now_ns: core.on_datagram(packet, source, now_ns))
     assert not [one for one in pool.happened if isinstance(one.effect, LogWarning)]
-    assert [member.tags.get("cluster") for member in core.members()] == ["new", "new", None]
+    assert [member.tags.get("cluster") for member in core.list_members()] == ["new", "new", None]

@@ -80,7 +80,7 @@ class FakeAgent:
         tags = {"role": "consul", "dc": "dc1", "id": "s1", "port": "8300"}
         self.gossip = Gossip("n1", ("10.0.0.1", 8301), tags, LAN, random.Random(1), 0)
 
-    async def request(self, request: Request[Any], options: Options) -> Reply[Any]:
+    async def send_request(self, request: Request[Any], options: Options) -> Reply[Any]:
         self.requests.append(request)
         self.options = options
         self.asked.set()
@@ -129,8 +129,8 @@ class FakeAgent:
             observers=DriverCallbacks(),
             pending_coordinates=self.pending_coordinates,
             has_lease=lambda: True,
-            read_barrier=barrier,
-            leader_contact_age_ns=lambda: 0,
+            wait_for_read_barrier=barrier,
+            get_time_since_leader_contact_ns=lambda: 0,
         )
 
     def get_server_names(self) -> dict[str, str]:
@@ -145,7 +145,7 @@ class FakeAgent:
     async def resolve_token(self, token: str) -> Authorizer:
         return UNLIMITED
 
-    def identity(self) -> ServerIdentity:
+    def get_identity(self) -> ServerIdentity:
         return ServerIdentity(self.config.node_id, self.config.datacenter, "", (), 0)
 
     def find_server_address(self, server: str) -> Address | None:
@@ -154,24 +154,24 @@ class FakeAgent:
     def fire_event(self, name: str, payload: bytes) -> None:
         raise NotImplementedError
 
-    def datacenters(self) -> list[str]:
+    def list_other_datacenters(self) -> list[str]:
         return []
 
     @property
     def coordinate(self) -> Coordinate:
         return self.gossip.coordinate
 
-    def members(self) -> list[Member]:
+    def list_members(self) -> list[Member]:
         return [MEMBER]
 
-    def local_member(self) -> Member:
+    def get_local_member(self) -> Member:
         return MEMBER
 
     async def join(self, addresses: Sequence[str], *, wan: bool = False) -> int:
         self.joined += addresses
         return len(addresses)
 
-    async def reload(self) -> Sequence[str]:
+    async def reload_config(self) -> Sequence[str]:
         return ()
 
     async def begin_leaving(self) -> None:
@@ -181,16 +181,16 @@ class FakeAgent:
         self.forced.append((name, prune))
 
     @property
-    def samples(self) -> MetricAggregates:
+    def timing_samples(self) -> MetricAggregates:
         return self._samples
 
-    def stats(self) -> dict[str, dict[str, str]]:
+    def collect_stats(self) -> dict[str, dict[str, str]]:
         return {"raft": {"term": "3"}}
 
-    def gauges(self) -> dict[str, float]:
+    def collect_gauges(self) -> dict[str, float]:
         return {"consul.raft.term": 3.0}
 
-    def counters(self) -> dict[str, int]:
+    def collect_counters(self) -> dict[str, int]:
         return {"consul.rpc.request": 5}
 
     def format_wall_time(self) -> str:

@@ -117,7 +117,7 @@ def test_what_is_remembered_of_an_answer_is_what_would_be_found(api: Any, new_ap
     kinds = ("health/service/web", "health/service/db", "catalog/service/web", "catalog/services")
     for _ in range(80):
         changed_at_random(api, random)
-        fresh.agent.machine.restore(api.agent.machine.snapshot())
+        fresh.agent.machine.restore(api.agent.machine.encode_snapshot())
         for path in (f"/v1/{kind}" for kind in kinds):
             one, other = api("GET", path), fresh("GET", path)
             assert (one.body, one.headers) == (other.body, other.headers), path

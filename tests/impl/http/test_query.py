@@ -26,7 +26,7 @@ from tests.impl.http.conftest import Api, FakeAgent
 
 def put(api: Api, *commands: Any) -> None:
     for command in commands:
-        asyncio.run(api.agent.request(command, DEFAULT))
+        asyncio.run(api.agent.send_request(command, DEFAULT))
 
 
 def define(api: Api, name: str = "q", **wanted: Any) -> str:
@@ -223,12 +223,12 @@ class Datacenters(FakeAgent):
         """Nodes by datacenter, the nearest first; None: it fails."""
         self.asked_there: list[str] = []
 
-    def datacenters(self) -> list[str]:
+    def list_other_datacenters(self) -> list[str]:
         return list(self.there)
 
-    async def request(self, request: Request[Any], options: Options) -> Reply[Any]:
+    async def send_request(self, request: Request[Any], options: Options) -> Reply[Any]:
         if not options.datacenter:
-            return await super().request(request, options)
+            return await super().send_request(request, options)
         assert isinstance(request, ExecuteRemoteQuery), "who is asked for another datacenter does not ask on"
         self.asked_there.append(options.datacenter)
         other = FakeAgent()
@@ -237,8 +237,8 @@ class Datacenters(FakeAgent):
             raise RequestFailed("No cluster leader")
         for node in found:
             instance = Service(node, "web", "web")
-            await other.request(Register(Node(node, address="10.0.0.1"), (instance,)), DEFAULT)
-        return await other.request(request, DEFAULT)
+            await other.send_request(Register(Node(node, address="10.0.0.1"), (instance,)), DEFAULT)
+        return await other.send_request(request, DEFAULT)
 
 
 @pytest.mark.parametrize(
@@ -268,10 +268,10 @@ def test_a_service_that_is_not_well_here_is_looked_for_elsewhere(
 
 def test_a_failover_timeout_is_logged_with_a_reason(caplog: pytest.LogCaptureFixture) -> None:
     class TimingOut(Datacenters):
-        async def request(self, request: Request[Any], options: Options) -> Reply[Any]:
+        async def send_request(self, request: Request[Any], options: Options) -> Reply[Any]:
             if options.datacenter:
                 raise TimeoutError
-            return await super().request(request, options)
+            return await super().send_request(request, options)
 
     api = Api(TimingOut({"dc2": "x"}))
     define(api, Failover={"NearestN": 1})

@@ -205,10 +205,10 @@ def _tar(**files: bytes) -> bytes:
 )
 def test_what_is_no_snapshot_is_refused_with_a_word(api: Any, archive: bytes, why: str) -> None:
     put(api, "/v1/kv/key", 1)
-    before = api.agent.machine.digest()
+    before = api.agent.machine.compute_digest()
     answer = api("PUT", "/v1/snapshot", archive)
     assert (answer.status, why in answer.body.decode()) == (500, True), answer.body
-    assert api.agent.machine.digest() == before
+    assert api.agent.machine.compute_digest() == before
 
 
 def test_a_snapshot_that_is_torn_or_changed_anywhere_is_refused(api: Any) -> None:
@@ -234,7 +234,7 @@ def test_a_state_that_contradicts_itself_is_not_restored(api: Any) -> None:
     """The next command that counts on what is missing would end every server, at each start again."""
     register(api, "web")
     machine = states.empty()
-    machine.restore(api.agent.machine.snapshot())
+    machine.restore(api.agent.machine.encode_snapshot())
     machine.store[NODES].remove(machine.last_applied, "n1")
     archive = asyncio.run(pack_archive(ArchiveMetadata(1, 1, 0), machine.capture_view().encode_chunks()))
     answer = api("PUT", "/v1/snapshot", archive)
@@ -259,10 +259,10 @@ def test_a_server_that_restarts_in_the_middle_of_a_restore_has_the_state_of_the_
     restarted = []
     for number, command in enumerate(commands, 1):
         restarted.append(states.empty())
-        restarted[-1].restore(machine.snapshot())
+        restarted[-1].restore(machine.encode_snapshot())
         for one in (machine, *restarted):
             one.apply(number, encode_command(command))
-        assert {one.digest() for one in restarted} == {machine.digest()}
+        assert {one.compute_digest() for one in restarted} == {machine.compute_digest()}
         found.append(len(machine.store[PAIRS]))
     assert found == [0, 0, 0, 1, 1]
     assert machine.apply(9, encode_command(snapshot.RestoreSnapshot("id", 2))), "its parts are gone"

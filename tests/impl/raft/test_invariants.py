@@ -345,7 +345,7 @@ def test_a_lease_for_reads_of_a_leader_that_has_not_applied_what_was_acknowledge
 def test_a_snapshot_of_what_nobody_has_committed_is_seen(cluster: Cluster) -> None:
     core = follower_of(cluster)
     index = core.last_index + 10
-    core.log.reset(index, core.term, core.commit_index)
+    core.log.reset_to_snapshot(index, core.term, core.commit_index)
     core.commit_index = index
     with pytest.raises(PropertyViolated, match="no server had committed"):
         cluster.invariants.check_core_state(core)
@@ -357,14 +357,14 @@ def test_a_snapshot_is_taken_on_trust_only_at_the_beginning() -> None:
     cores = []
     for name in "12":
         core = make_follower(name)
-        core.log.reset(7, 1, 0)
+        core.log.reset_to_snapshot(7, 1, 0)
         core.commit_index = core.applied_index = snapshot.index
         cores.append(core)
     invariants.record_start(cores[0])
     assert invariants.committed_index == 7
     invariants.record_start(cores[1])
     late = make_follower("3")
-    late.log.reset(9, 1, 0)
+    late.log.reset_to_snapshot(9, 1, 0)
     late.commit_index = late.applied_index = 9
     with pytest.raises(PropertyViolated, match="no server had committed"):
         invariants.record_start(late)

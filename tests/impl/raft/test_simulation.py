@@ -165,7 +165,7 @@ def test_a_cluster_that_cannot_converge_is_found_out() -> None:
     class Unhealable(Simulation):
         def heal(self) -> None:
             super().heal()
-            self.cut([("1", "2"), ("2", "1")])
+            self.cut_links([("1", "2"), ("2", "1")])
 
     with pytest.raises(PropertyViolated, match="Liveness"):
         Unhealable(1, SimulationParameters(servers=2)).heal_and_check_liveness(1000 * MILLISECOND_NS)

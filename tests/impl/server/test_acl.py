@@ -74,7 +74,7 @@ async def test_a_query_that_waits_ends_with_its_token(
         await ready(running, eventually)
         server = running["s1"]
         await make_token(server, 'key "a" { policy = "read" }')
-        reply = await server.agent.request(kv.Get("a"), Options(token=SECRET))
+        reply = await server.agent.send_request(kv.Get("a"), Options(token=SECRET))
         waiting = asyncio.ensure_future(ask(server, kv.Get("a"), SECRET, min_index=reply.index))
         store = server.agent._router.driver.machine.store
         await eventually(lambda: len(store[kv.PAIRS].watches), "somebody who waits")

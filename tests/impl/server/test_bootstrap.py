@@ -27,7 +27,7 @@ class MemoryDisk:
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         return sorted(self.files)
 
     def read(self, name: str) -> bytes:
@@ -181,10 +181,10 @@ async def test_two_of_three_founders_can_begin_what_was_decided(cluster: Any) ->
 async def test_a_promise_outlives_a_power_cut() -> None:
     server = Server("s1")
     earlier, later = Ballot(1, "s2"), Ballot(2, "s3")
-    assert (await server.bootstrapper.handle_promise_request(later)).ledger.promised == later
+    assert (await server.bootstrapper.handle_prepare_request(later)).ledger.promised == later
     server.restart()
     assert not await server.bootstrapper.handle_accept_request(AcceptedProposal(earlier, Configuration()))
-    assert (await server.bootstrapper.handle_promise_request(earlier)).ledger.promised == later
+    assert (await server.bootstrapper.handle_prepare_request(earlier)).ledger.promised == later
 
 
 @pytest.mark.anyio

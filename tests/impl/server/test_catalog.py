@@ -27,7 +27,7 @@ async def becomes(node: Any, name: str, status: str | None) -> None:
     """Waits for it, as a client does: by the index of what it has seen."""
     index = 0
     while True:
-        reply = await node.agent.request(
+        reply = await node.agent.send_request(
             GetNodeWithServicesAndChecks(name), Options(min_index=index, wait_ns=10 * 10**9)
         )
         index = reply.index
@@ -41,7 +41,7 @@ async def test_members_are_nodes_as_gossip_sees_them(cluster: Any) -> None:
         leader = await c.leader()
         await becomes(leader, "c1", "passing")
         await becomes(leader, "s1", "passing")
-        servers = (await leader.agent.request(catalog.ListInstances("consul"))).result
+        servers = (await leader.agent.send_request(catalog.ListInstances("consul"))).result
         assert {one.node.name for one in servers} == {"s1", "s2", "s3"}
         await c["c1"].stop()
         await becomes(leader, "c1", "critical")
@@ -67,25 +67,27 @@ async def test_a_session_that_nobody_renews_ends_and_frees_its_keys_after_a_whil
         leader = await c.leader()
         node = Node("client", address="10.0.0.9")
         alive = Check("client", "alive", status="passing")
-        assert (await leader.agent.request(Register(node, checks=(alive,)))).result == ""
+        assert (await leader.agent.send_request(Register(node, checks=(alive,)))).result == ""
         delay_ns = 300 * MILLISECOND_NS
         for id_ in ("kept", "lost"):
             session = Session(id_, "client", ttl="400ms", ttl_ns=400 * MILLISECOND_NS, lock_delay_ns=delay_ns)
-            assert (await leader.agent.request(Create(session))).result == ""
-            assert (await leader.agent.request(Acquire(id_, b"", id_))).result is True
+            assert (await leader.agent.send_request(Create(session))).result == ""
+            assert (await leader.agent.send_request(Acquire(id_, b"", id_))).result is True
 
         async def sessions() -> list[str]:
-            assert (await c.followers[0].agent.request(Renew("kept"))).result is not None
-            return [one.id for one in (await leader.agent.request(List())).result]
+            assert (await c.followers[0].agent.send_request(Renew("kept"))).result is not None
+            return [one.id for one in (await leader.agent.send_request(List())).result]
 
         while await sessions() == ["kept", "lost"]:
             await leader.agent._ports.clock.sleep(20 * MILLISECOND_NS)
         assert await sessions() == ["kept"]
-        assert (await leader.agent.request(Acquire("lost", b"", "kept"))).result is False, "it has to wait"
+        assert (await leader.agent.send_request(Acquire("lost", b"", "kept"))).result is False, (
+            "it has to wait"
+        )
 
         async def locks() -> bool:
             await sessions()
-            return (await leader.agent.request(Acquire("lost", b"", "kept"))).result is True
+            return (await leader.agent.send_request(Acquire("lost", b"", "kept"))).result is True
 
         while not await locks():
             await leader.agent._ports.clock.sleep(20 * MILLISECOND_NS)
@@ -99,8 +101,8 @@ async def test_a_member_that_cannot_be_registered_costs_one_entry_of_the_log(
         leader = await c.leader()
         await becomes(leader, "s1", "passing")
         odd = Member("a\0b", ("10.0.0.9", 8301), {"role": "node"}, "alive", False, 1, (1, 5, 2, 2, 5, 4), 0)
-        members = leader.agent.members
-        monkeypatch.setattr(leader.agent._leadership, "members", lambda: [*members(), odd])
+        members = leader.agent.list_members
+        monkeypatch.setattr(leader.agent._leadership, "list_members", lambda: [*members(), odd])
         before = int(leader.raft("applied_index"))
         leader.agent._leadership.on_members_changed()
         await asyncio.sleep(0.5)
@@ -155,12 +157,12 @@ async def test_a_new_leader_knows_the_sessions_of_the_old_one(cluster: Any) -> N
         await becomes(leader, leader.name, "passing")
         other = c.followers[0]
         assert (
-            await leader.agent.request(Create(Session("kept", other.name, ttl="9s", ttl_ns=9 * 10**9)))
+            await leader.agent.send_request(Create(Session("kept", other.name, ttl="9s", ttl_ns=9 * 10**9)))
         ).result == ""
         await leader.stop()
         while True:
             try:
-                renewed = (await other.agent.request(Renew("kept"))).result
+                renewed = (await other.agent.send_request(Renew("kept"))).result
             except RequestFailed:  # it may have been heard: whoever asks again does no harm
                 continue
             break
@@ -172,14 +174,16 @@ async def test_nobody_is_forgotten_because_all_servers_start_again(cluster: Any,
     async with cluster(3, 1) as c:
         leader = await c.leader()
         await becomes(leader, "c1", "passing")
-        assert (await leader.agent.request(Create(Session("kept", "c1", "", ("serfHealth",))))).result == ""
+        assert (
+            await leader.agent.send_request(Create(Session("kept", "c1", "", ("serfHealth",))))
+        ).result == ""
         for node in c.servers:
             await node.stop()
         for node in c.servers:
             await node.start()
         leader = await c.leader()
         await eventually(lambda: leader.statuses().get("c1") == "alive", "it is known again")
-        assert [one.id for one in (await leader.agent.request(List())).result] == ["kept"]
+        assert [one.id for one in (await leader.agent.send_request(List())).result] == ["kept"]
 
 
 def test_tags_of_a_member_may_be_anything() -> None:

@@ -27,15 +27,17 @@ async def test_agents_tell_where_they_are_whoever_leads(
         follower = c.followers[0].agent
 
         async def is_told(name: str) -> bool:
-            place = (await follower.request(GetCoordinate(name), Options(consistency="stale"))).result
+            place = (await follower.send_request(GetCoordinate(name), Options(consistency="stale"))).result
             return place is not None and place.coordinate.is_finite
 
         for name in ("s1", "s2", "s3", "c1"):
             await eventually(lambda name=name: is_told(name), f"{name} is in the state")
         await leader.stop()
         await c.leader()
-        before = (await follower.request(GetCoordinate("c1"))).index
-        reply = await follower.request(GetCoordinate("c1"), Options(min_index=before, wait_ns=15 * SECOND))
+        before = (await follower.send_request(GetCoordinate("c1"))).index
+        reply = await follower.send_request(
+            GetCoordinate("c1"), Options(min_index=before, wait_ns=15 * SECOND)
+        )
         assert reply.index > before, "it is told anew"
 
 
@@ -45,9 +47,9 @@ async def test_a_leader_is_not_flooded(cluster: Any) -> None:
         leader = (await c.leader()).agent
         place = NodeCoordinate("", leader.coordinate)
         leader._driver.pending_coordinates |= {f"n{number}": place for number in range(WAITING_MAX)}
-        assert (await leader.request(UpdateCoordinate(NodeCoordinate("n7", leader.coordinate)))).result
+        assert (await leader.send_request(UpdateCoordinate(NodeCoordinate("n7", leader.coordinate)))).result
         with pytest.raises(RequestFailed, match=f"{WAITING_MAX} coordinate updates are pending"):
-            await leader.request(UpdateCoordinate(NodeCoordinate("new", leader.coordinate)))
+            await leader.send_request(UpdateCoordinate(NodeCoordinate("new", leader.coordinate)))
 
 
 def test_datacenters_are_sorted_by_the_median_round_trip_to_their_servers() -> None:
@@ -68,7 +70,7 @@ def test_datacenters_are_sorted_by_the_median_round_trip_to_their_servers() -> N
             members.append(Member(name, ("10.0.0.1", 8302), tags, "alive", False, 1, (1, 5, 2, 2, 5, 5), 0))
     members.append(replace(members[0], name="s9.far", status="left"))
     gossip: Any = SimpleNamespace(
-        coordinate=Coordinate((0.0,)), get_member_coordinate=places.get, members=lambda: members
+        coordinate=Coordinate((0.0,)), get_member_coordinate=places.get, list_members=lambda: members
     )
     assert list_datacenters_by_distance(gossip, "here") == ["near", "far", "unknown", "unmeasured"]
     assert list(collect_server_coordinates(gossip)["far"]) == ["s0", "s1", "s2"]

@@ -35,7 +35,7 @@ from splitbrain.impl.server.driver import (
     APPLIED_BYTES_AT_ONCE,
     SNAPSHOT_TURN_NS,
     Driver,
-    compute_snapshot_stagger_delay_ns,
+    compute_time_until_snapshot_turn_ns,
 )
 from splitbrain.impl.state import StateMachine, encode_command
 from splitbrain.impl.storage import DiskFailed, Storage
@@ -73,7 +73,7 @@ class MemoryDisk:
         await self.flushing.wait()
         return future
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         return sorted(self.files)
 
     def read(self, name: str) -> bytes:
@@ -139,7 +139,7 @@ async def leading(disk: MemoryDisk, machine: StateMachine | None = None) -> Asyn
             while driver.core.role is not Role.LEADER:
                 await changed.wait()
                 changed.clear()
-            await driver.read_barrier()
+            await driver.wait_for_read_barrier()
         yield driver
 
 
@@ -180,13 +180,13 @@ async def test_what_was_acknowledged_is_there_after_a_restart() -> None:
     disk = MemoryDisk()
     async with leading(disk) as driver:
         await asyncio.gather(*(driver.propose(set_command(f"key{n}")) for n in range(20)))
-        digest = driver.machine.digest()
+        digest = driver.machine.compute_digest()
         applied = driver.machine.last_applied
     async with leading(disk) as driver:
         assert len(driver.machine.store[PAIRS]) == 20
         assert driver.machine.last_applied > applied
         driver.machine.last_applied = applied  # but for the no-op of the new term, it is the same state
-        assert driver.machine.digest() == digest
+        assert driver.machine.compute_digest() == digest
 
 
 async def test_a_full_disk_ends_the_driver_and_acknowledges_nothing() -> None:
@@ -271,7 +271,7 @@ async def test_only_the_leader_takes_proposals_and_confirms_reads() -> None:
         with pytest.raises(NotLeader):
             await driver.propose(set_command("key"))
         with pytest.raises(NotLeader):
-            await driver.read_barrier()
+            await driver.wait_for_read_barrier()
         assert not driver.has_lease()
 
 
@@ -279,7 +279,7 @@ async def test_a_confirmed_read_sees_what_was_acknowledged_before_it() -> None:
     async with leading(MemoryDisk()) as driver:
         for number in range(10):
             await driver.propose(set_command("key", b"%d" % number))
-            await driver.read_barrier()
+            await driver.wait_for_read_barrier()
             pair = kv.get_index_and_pair(driver.machine.store, "key")[1]
             assert pair is not None
             assert pair.value == b"%d" % number
@@ -287,10 +287,10 @@ async def test_a_confirmed_read_sees_what_was_acknowledged_before_it() -> None:
 
 async def test_a_read_nobody_waits_for_any_more_is_forgotten() -> None:
     async with leading(MemoryDisk()) as driver:
-        read = asyncio.ensure_future(driver.read_barrier())
+        read = asyncio.ensure_future(driver.wait_for_read_barrier())
         await asyncio.sleep(0)
         read.cancel()
-        await driver.read_barrier()
+        await driver.wait_for_read_barrier()
         assert not driver._reads
 
 
@@ -372,7 +372,7 @@ class Preparing(StateMachine):
 
     ready = False
 
-    def prepare_long_command(self, index: int, data: bytes) -> Iterator[None] | None:
+    def prepare_incremental_command(self, index: int, data: bytes) -> Iterator[None] | None:
         return self._steps() if b"long" in data else None
 
     def _steps(self) -> Iterator[None]:
@@ -386,7 +386,7 @@ async def test_a_long_command_keeps_its_place_and_nobody_from_the_leader() -> No
         term = driver.core.term
         proposals = [asyncio.ensure_future(driver.propose(set_command(key))) for key in ("a", "long", "b")]
         await proposals[0]
-        barrier = asyncio.ensure_future(driver.read_barrier())
+        barrier = asyncio.ensure_future(driver.wait_for_read_barrier())
         done, _ = await asyncio.wait([*proposals[1:], barrier], timeout=0.2)
         assert not done, "who reads sees all that was committed"
         assert kv.list_keys(machine.store, "")[1] == ["a"]
@@ -410,7 +410,9 @@ async def test_a_snapshot_of_the_leader_takes_the_place_of_what_is_prepared(even
         newer = states.empty()
         newer.apply(10, set_command("key", b"newer"))
         configuration = driver.core.configuration
-        driver.receive(InstallSnapshot("s2", "s1", 99, 10, 99, configuration, 0, newer.snapshot(), done=True))
+        driver.receive(
+            InstallSnapshot("s2", "s1", 99, 10, 99, configuration, 0, newer.encode_snapshot(), done=True)
+        )
         await eventually(lambda: machine.last_applied == 10, "the snapshot is restored")
         machine.ready = True
         more = (Entry(11, 99, EntryKind.COMMAND, set_command("last")),)
@@ -437,7 +439,7 @@ async def test_a_follower_answers_the_leader_while_it_restores_his_snapshot(even
         leaders = states.empty()
         leaders.apply(10, set_command("key", b"newer"))
         configuration = driver.core.configuration
-        data = leaders.snapshot()
+        data = leaders.encode_snapshot()
         driver.receive(InstallSnapshot("s2", "s1", 99, 10, 99, configuration, 0, data, done=True))
         entry = Entry(11, 99, EntryKind.COMMAND, set_command("last"))
         driver.receive(AppendEntries("s2", "s1", 99, 10, 99, (entry,), 11, round=1, sent_ns=0))
@@ -499,6 +501,6 @@ def test_servers_take_turns_at_large_snapshots() -> None:
     configuration = Configuration(tuple(Server(name, f"{name}:8300") for name in "abc"))
     for due_ns in range(0, 4 * SNAPSHOT_TURN_NS, SNAPSHOT_TURN_NS // 7):
         first, second, third = sorted(
-            compute_snapshot_stagger_delay_ns(name, configuration, due_ns) for name in "abc"
+            compute_time_until_snapshot_turn_ns(name, configuration, due_ns) for name in "abc"
         )
         assert 0 <= first < SNAPSHOT_TURN_NS == second - first == third - second

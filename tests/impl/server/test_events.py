@@ -108,7 +108,7 @@ def test_whatever_gossip_brings_an_agent_keeps_what_makes_sense() -> None:
     heard = EventBuffer("n1", None)  # type: ignore[arg-type]
 
     def hear(name: str, payload: bytes) -> None:
-        heard.receive(gossip.UserEvent(1, name, payload, False))
+        heard.add_gossip_event(gossip.UserEvent(1, name, payload, False))
 
     good = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
     hear("consul:new-leader", good)
@@ -130,5 +130,5 @@ async def test_who_waits_for_another_list_wakes_with_the_next_event() -> None:
     waiting = asyncio.create_task(heard.wait_for_change("", 1, 20 * 10**9))
     await asyncio.sleep(0)
     event = Event("00000000-0000-4000-8000-000000000001", "a")
-    heard.receive(gossip.UserEvent(1, f"{PREFIX}a", msgspec.msgpack.encode(event), False))
+    heard.add_gossip_event(gossip.UserEvent(1, f"{PREFIX}a", msgspec.msgpack.encode(event), False))
     await asyncio.wait_for(waiting, 5)

@@ -79,7 +79,7 @@ def test_a_snapshot_with_invalid_utf8_does_not_poison_the_log(server: Sandbox, t
     machine = states.empty()
     machine.apply(1, encode_command(Set("a-key", b"")))
     for command in (
-        StageRestorePart(RestorePart("r", 0, machine.snapshot().replace(text, b"\xff" * 5))),
+        StageRestorePart(RestorePart("r", 0, machine.encode_snapshot().replace(text, b"\xff" * 5))),
         RestoreSnapshot("r", 1),
     ):
         answer = call(server, msgspec.msgpack.encode([0, 1, command, {"token": seeds.TOKEN}]))

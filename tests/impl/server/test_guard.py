@@ -64,5 +64,5 @@ async def test_tokens_that_an_agent_is_told_at_once_are_all_there_after_a_restar
     tokens = AgentTokens(acl, disk)
     await asyncio.gather(tokens.set_token("agent", "a"), tokens.set_token("default", "b"))
     for known in (tokens, AgentTokens(acl, disk)):
-        assert (known.agent, known.default) == ("a", "b")
+        assert (known.agent_token, known.default) == ("a", "b")
     disk.close()

@@ -66,7 +66,7 @@ def test_the_documented_metrics_are_those_of_a_leader(server: Sandbox) -> None:
     rows = re.findall(r"^\| `(consul\.[a-z.]*)` (.*)", page, re.M)
     documented = {prefix + name for prefix, names in rows for name in re.findall("`(.*?)`", names)}
     assert set(re.findall('"Name":"(.*?)"', answer)) == documented
-    assert server.agent.counters()["consul.raft.state.candidate"] == 1
+    assert server.agent.collect_counters()["consul.raft.state.candidate"] == 1
 
 
 def test_cloud_auto_join_is_refused_without_showing_its_credentials() -> None:

@@ -249,7 +249,7 @@ async def test_nothing_is_registered_that_is_too_deep_to_be_passed_on(cluster: A
                 except asyncio.IncompleteReadError:
                     break  # nor can it be read
                 assert "internal error" not in said
-        assert (await follower.agent.request(ListInstances("web"))).result == ()
+        assert (await follower.agent.send_request(ListInstances("web"))).result == ()
 
 
 async def test_an_accusation_at_the_last_incarnation_can_be_refuted(cluster: Any, eventually: Any) -> None:
@@ -374,6 +374,6 @@ async def test_a_write_whose_answer_is_too_long_to_be_sent_now_happens_once(
         monkeypatch.setattr(rpc, "UNREAD_BYTES_MAX", 200_000)  # the answers to others take up the rest
         both = Transaction((Operation("cas", "lock", b"mine", index=0), Operation("get", "long")))
         with pytest.raises(RequestFailed) as unknown:
-            await c.followers[0].agent.request(both)
+            await c.followers[0].agent.send_request(both)
         assert unknown.value.code is FailureCode.UNKNOWN
         assert await leader.get("lock") == b"mine"

@@ -43,7 +43,7 @@ def kept(node: Node, pool: str = "lan") -> list[str]:
 
 def known(node: Node) -> dict[str, Any]:
     """The members, as the node knows them."""
-    return {member.name: (member.address, member.tags) for member in node.agent.members()}
+    return {member.name: (member.address, member.tags) for member in node.agent.list_members()}
 
 
 async def test_keys_are_exchanged_everywhere_while_the_agents_run(cluster: Any, eventually: Any) -> None:
@@ -51,7 +51,7 @@ async def test_keys_are_exchanged_everywhere_while_the_agents_run(cluster: Any, 
         await c.leader()
         await eventually(lambda: len(c["c1"].statuses()) == 3, "all are there")
         assert c["s1"].agent.wan is not None
-        await eventually(lambda: len(c["s1"].agent.wan.members()) == 2, "the servers know each other")
+        await eventually(lambda: len(c["s1"].agent.wan.list_members()) == 2, "the servers know each other")
         await asked(c["c1"], "POST", NEW)
         await asked(c["s1"], "PUT", NEW, "?relay-factor=1")
         await asked(c["s2"], "DELETE", OLD)

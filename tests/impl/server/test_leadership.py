@@ -28,14 +28,14 @@ async def test_duties_end_with_the_term_and_begin_anew_in_the_next(eventually: A
         finally:
             events.append(f"of {term} ends")
 
-    async def read_barrier() -> None:
+    async def wait_for_read_barrier() -> None:
         pass
 
     core = SimpleNamespace(role=Role.FOLLOWER, term=1)
     store = SimpleNamespace(generation=0)
     machine = SimpleNamespace(store=store)
     driver: Any = SimpleNamespace(
-        core=core, machine=machine, observers=DriverCallbacks(), read_barrier=read_barrier
+        core=core, machine=machine, observers=DriverCallbacks(), wait_for_read_barrier=wait_for_read_barrier
     )
 
     def become(role: Role, term: int) -> None:

@@ -55,7 +55,7 @@ async def test_a_server_that_nobody_can_reach_is_no_member(cluster: Any, eventua
     """One datagram that announced four of them has ended a cluster for good."""
     async with cluster(3) as c:
         leader = await c.leader()
-        tags = leader.agent.local_member().tags
+        tags = leader.agent.get_local_member().tags
         news = [
             wire.encode(
                 wire.Alive(
@@ -170,7 +170,7 @@ async def test_two_clusters_that_meet_stay_two_and_say_so_once(
     execute = membership.IdentifyServer.execute
 
     async def counting(inquiry: membership.IdentifyServer, server: Any) -> Any:
-        asked[server.identity().id] += 1
+        asked[server.get_identity().id] += 1
         return await execute(inquiry, server)
 
     monkeypatch.setattr(membership.IdentifyServer, "execute", counting)
@@ -197,7 +197,7 @@ async def test_the_operator_removes_the_dead_and_nobody_whom_the_quorum_needs(
     async with cluster(3) as c:
         leader = await c.leader()
         asked, dead = c.followers
-        peers = (await asked.agent.request(ListPeers())).result
+        peers = (await asked.agent.send_request(ListPeers())).result
         assert {(peer.node, peer.leader, peer.voter) for peer in peers} == {
             (node.name, node is leader, True) for node in c.servers
         }
@@ -207,11 +207,11 @@ async def test_the_operator_removes_the_dead_and_nobody_whom_the_quorum_needs(
             ("nobody", "was not found"),
         ):
             with pytest.raises(RequestFailed, match=why):
-                await asked.agent.request(RemovePeer(peer))
+                await asked.agent.send_request(RemovePeer(peer))
         await dead.stop()
         await eventually(lambda: leader.statuses()[dead.name] == "failed", "it has failed")
         await asyncio.sleep(2)
-        assert (await asked.agent.request(RemovePeer(f"{dead.host}:8300"))).result
+        assert (await asked.agent.send_request(RemovePeer(f"{dead.host}:8300"))).result
         core = leader.agent.raft
         assert core.configuration_at(core.commit_index) == core.configuration, "it is committed"
         await eventually(lambda: dead.config.node_id not in leader.voters, "it is out")
@@ -221,7 +221,7 @@ async def test_leadership_goes_where_the_operator_wants_it(cluster: Any, eventua
     async with cluster(3) as c:
         await c.leader()
         heir = c.followers[0]
-        assert (await heir.agent.request(TransferLeader(heir.config.node_id))).result
+        assert (await heir.agent.send_request(TransferLeader(heir.config.node_id))).result
         assert await c.leader() is heir
 
 
@@ -230,10 +230,12 @@ async def test_an_operator_is_told_whether_another_server_leads(role: Role, is_h
     """Which is known only once the attempt is over."""
     core = SimpleNamespace(role=Role.LEADER)
 
-    async def wait_for_transfer() -> None:
+    async def wait_for_leadership_transfer() -> None:
         core.role = role
 
-    driver = SimpleNamespace(transfer_leadership=lambda peer: None, wait_for_transfer=wait_for_transfer)
+    driver = SimpleNamespace(
+        transfer_leadership=lambda peer: None, wait_for_leadership_transfer=wait_for_leadership_transfer
+    )
     server: Any = SimpleNamespace(core=core, driver=driver)
     assert await TransferLeader("s2").execute(server) == is_handed_over
 
@@ -257,7 +259,7 @@ async def test_the_dead_are_kept_if_the_operator_says_so(cluster: Any, eventuall
         leader = await c.leader()
         dead = c.followers[0]
         assert (
-            await leader.agent.request(ConfigureAutopilot(AutopilotConfig(cleanup_dead_servers=False)))
+            await leader.agent.send_request(ConfigureAutopilot(AutopilotConfig(cleanup_dead_servers=False)))
         ).result
         await dead.stop()
         await eventually(lambda: leader.statuses()[dead.name] == "failed", "it has failed")

@@ -18,7 +18,7 @@ async def test_whichever_agent_is_asked_the_leader_knows_the_query(cluster: Any,
         leader = await c.leader()
 
         async def both_are_known() -> bool:
-            return len((await leader.agent.request(ListInstances("consul"))).result) == 2
+            return len((await leader.agent.send_request(ListInstances("consul"))).result) == 2
 
         await eventually(both_are_known, "both servers are in the catalog")
         client, follower = Api(c["c1"].agent), Api(c.followers[0].agent)

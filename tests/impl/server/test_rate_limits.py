@@ -42,7 +42,7 @@ def test_an_agent_has_a_burst_and_then_its_rate(server: Sandbox) -> None:
     assert statuses(server, "GET /v1/agent/self") == [200], "it needs no server"
     server.wait(1)
     assert statuses(server, "GET /v1/kv/a", 3) == [200, 200, 429]
-    assert server.agent.counters()["consul.client.rpc.exceeded"] == 2
+    assert server.agent.collect_counters()["consul.client.rpc.exceeded"] == 2
     server.wait(5)
     assert statuses(server, "GET /v1/kv/a", 4) == [200, 200, 200, 429]
 
@@ -60,7 +60,7 @@ def test_a_server_limits_reads_and_writes_separately_and_stays_operable(server: 
 def test_the_other_modes_refuse_nothing(server: Sandbox, mode: str, counted: int) -> None:
     limit(server, f'request_limits {{ mode = "{mode}", write_rate = 1 }}')
     assert statuses(server, "PUT /v1/kv/a", 12) == [200] * 12
-    assert server.agent.counters().get("consul.rpc.rate_limit.exceeded", 0) == counted
+    assert server.agent.collect_counters().get("consul.rpc.rate_limit.exceeded", 0) == counted
 
 
 def test_every_exemption_names_a_request() -> None:
@@ -102,6 +102,6 @@ async def test_a_keyring_change_that_another_datacenter_limits_does_not_claim_to
     limited = AsyncMock(side_effect=RequestFailed("rate limit exceeded", FailureCode.RETRY_ELSEWHERE))
     with pytest.raises(RequestFailed, match="dc2") as refusal:
         await keyring.KeyringOperation("install-key").execute(
-            Mock(pools=[], datacenters=lambda: ["dc2"], request=limited)
+            Mock(pools=[], list_other_datacenters=lambda: ["dc2"], send_request=limited)
         )
     assert not refusal.value.is_rate_limited

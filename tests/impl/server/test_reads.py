@@ -66,7 +66,7 @@ async def test_a_stale_read_is_answered_without_a_leader_and_says_how_old_it_may
         await eventually(lambda: follower.raft("applied_index") == leader.raft("applied_index"), "replicated")
         assert (await follower.query("key", consistency="stale")).known_leader
         await c.isolate(follower)
-        await eventually(lambda: follower.agent.stats()["consul"]["leader_addr"] == "", "it notices")
+        await eventually(lambda: follower.agent.collect_stats()["consul"]["leader_addr"] == "", "it notices")
         first = await follower.query("key", consistency="stale")
         assert first.result.value == b"value"
         assert not first.known_leader
@@ -108,7 +108,7 @@ async def test_an_answer_that_is_too_stale_is_fetched_from_the_leader(
     async with cluster(3) as c:
         await c.leader()
         follower = c.followers[0]
-        monkeypatch.setattr(follower.agent._driver, "leader_contact_age_ns", lambda: 1_000_000_000)
+        monkeypatch.setattr(follower.agent._driver, "get_time_since_leader_contact_ns", lambda: 1_000_000_000)
         here = await follower.query("key", consistency="stale", max_stale_ns=2_000_000_000)
         assert here.last_contact_ms == 1000
         from_leader = await follower.query("key", consistency="stale", max_stale_ns=500_000_000)
@@ -275,10 +275,10 @@ async def test_a_transaction_is_done_by_the_leader_whoever_is_asked(cluster: Any
     async with cluster(3, clients=1) as c:
         await c.leader()
         for number, node in enumerate(c.nodes):
-            done = await node.agent.request(Transaction((Operation("set", f"{number}", b"new"),)))
+            done = await node.agent.send_request(Transaction((Operation("set", f"{number}", b"new"),)))
             assert [pair.key for pair in done.result.pairs] == [f"{number}"]
         failing = Transaction((Operation("get", "missing"), Operation("set", "0")))
-        done = await c["c1"].agent.request(failing)
+        done = await c["c1"].agent.send_request(failing)
         assert done.result == TransactionResult(failures=(OperationError(0, 'key "missing" doesn\'t exist'),))
         assert await c["c1"].get("0") == b"new"
 
@@ -292,9 +292,9 @@ async def test_transactions_that_only_read_keep_to_the_consistency_that_they_are
         get = (Operation("get", "key"),)
         await c.isolate(old)
         with pytest.raises(RequestFailed, match=r"^No cluster leader$"):
-            await old.agent.request(ReadOnlyTransaction(get), Options(consistency="consistent"))
+            await old.agent.send_request(ReadOnlyTransaction(get), Options(consistency="consistent"))
         await eventually(lambda: not old.leads, "its lease runs out")
         with pytest.raises(RequestFailed, match=r"^No cluster leader$"):
-            await old.agent.request(ReadOnlyTransaction(get))
-        stale = await old.agent.request(ReadOnlyTransaction(get), Options(consistency="stale"))
+            await old.agent.send_request(ReadOnlyTransaction(get))
+        stale = await old.agent.send_request(ReadOnlyTransaction(get), Options(consistency="stale"))
         assert [pair.value for pair in stale.result.pairs] == [b"old"]

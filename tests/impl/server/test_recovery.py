@@ -144,7 +144,7 @@ async def test_what_the_operator_said_outlives_a_power_cut() -> None:
 
         changes = 0
 
-        def names(self) -> list[str]:
+        def list_file_names(self) -> list[str]:
             return sorted(self)
 
         def read(self, name: str) -> bytes:
@@ -182,7 +182,7 @@ async def test_what_the_operator_said_counts_once_though_the_power_fails_then() 
     class Disk(dict[str, bytes]):
         removed: ClassVar[dict[str, bytes]] = {}
 
-        def names(self) -> list[str]:
+        def list_file_names(self) -> list[str]:
             return [*self]
 
         def read(self, name: str) -> bytes:
@@ -198,7 +198,7 @@ async def test_what_the_operator_said_counts_once_though_the_power_fails_then() 
     disk: Any = Disk({FILE: b'[{"id": "s1", "address": "127.0.0.1:8300"}]'})
     assert await apply_peers_file_recovery(disk, RestoredState(HardState(7))) is not None
     disk |= disk.removed  # the power has failed
-    assert FILE not in disk.names()
+    assert FILE not in disk.list_file_names()
 
 
 async def test_a_quorum_that_was_given_up_comes_back_and_changes_nothing(
@@ -276,7 +276,7 @@ async def test_who_is_told_twice_is_told_once() -> None:
 class Power(dict[str, bytes]):
     """A disk that never loses any."""
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         return sorted(self)
 
     def read(self, name: str) -> bytes:

@@ -27,8 +27,8 @@ async def test_everyone_knows_the_leader_and_the_peers(cluster: Any) -> None:
     async with cluster(3, clients=1) as c:
         leader = await c.leader()
         for node in c.nodes:
-            assert (await node.agent.request(GetLeaderAddress())).result == f"{leader.host}:8300"
-            peers = (await node.agent.request(ListPeerAddresses())).result
+            assert (await node.agent.send_request(GetLeaderAddress())).result == f"{leader.host}:8300"
+            peers = (await node.agent.send_request(ListPeerAddresses())).result
             assert sorted(peers) == sorted(f"{server.host}:8300" for server in c.servers)
 
 
@@ -37,8 +37,8 @@ async def test_another_datacenter_is_out_of_reach(cluster: Any) -> None:
         server = await c.leader()
         for request in (Get("key"), WRITE, GetLeaderAddress()):
             with pytest.raises(RequestFailed, match=r"^No path to datacenter$"):
-                await server.agent.request(request, Options(datacenter="dc2"))
-        reply = await server.agent.request(GetLeaderAddress(), Options(datacenter="dc1"))
+                await server.agent.send_request(request, Options(datacenter="dc2"))
+        reply = await server.agent.send_request(GetLeaderAddress(), Options(datacenter="dc1"))
         assert reply.result == f"{server.host}:8300"
 
 
@@ -60,7 +60,7 @@ async def test_without_a_leader_a_server_says_so_and_a_client_agent_says_who_sai
             await server.put("key", b"value")
         with pytest.raises(RequestFailed, match=r"^rpc error making call: No cluster leader$"):
             await client.put("key", b"value")
-        assert (await client.agent.request(GetLeaderAddress())).result == ""
+        assert (await client.agent.send_request(GetLeaderAddress())).result == ""
 
 
 async def test_what_comes_while_there_is_no_leader_waits_for_the_next(cluster: Any) -> None:
@@ -71,7 +71,7 @@ async def test_what_comes_while_there_is_no_leader_waits_for_the_next(cluster: A
         survivor.agent._driver.observers.leadership.append(noticed.set)
         await leader.stop()
         await noticed.wait()
-        assert survivor.agent.stats()["consul"]["leader_addr"] == ""
+        assert survivor.agent.collect_stats()["consul"]["leader_addr"] == ""
         assert await survivor.put("key", b"value")
         assert await survivor.get("key", consistency="consistent") == b"value"
 

@@ -132,16 +132,16 @@ async def test_the_catalog_is_repaired_whoever_has_lost_something(cluster: Any, 
         await put(agent, "service/register", {"Name": "web"})
 
         async def known() -> set[str]:
-            there = (await leader.request(GetNodeWithServicesAndChecks("c1"))).result
+            there = (await leader.send_request(GetNodeWithServicesAndChecks("c1"))).result
             return set() if there is None else {one.id for one in there.services}
 
         async def knows(*ids: str) -> bool:
             return await known() == set(ids)
 
         await eventually(lambda: knows("web"), "it is registered")
-        node = (await leader.request(GetNodeWithServicesAndChecks("c1"))).result.node
-        assert (await leader.request(Register(node, (Service("c1", "stray", "stray"),)))).result == ""
-        await leader.request(Deregister("c1", "web"))
+        node = (await leader.send_request(GetNodeWithServicesAndChecks("c1"))).result.node
+        assert (await leader.send_request(Register(node, (Service("c1", "stray", "stray"),)))).result == ""
+        await leader.send_request(Deregister("c1", "web"))
         await put(agent, "service/register", {"Name": "cache"})
         await eventually(lambda: knows("cache", "web"), "both sides are as the agent has it")
         await c["c1"].stop()
@@ -439,8 +439,8 @@ async def test_tags_that_others_have_changed_are_changed_once(cluster: Any, even
         given = {"Name": "web", "EnableTagOverride": True, "Tags": ["a"], "Check": check}
         await put(agent, "service/register", given)
         new = Service("c1", "web", "web", ("b",), enable_tag_override=True)
-        there = (await agent.request(GetNodeWithServicesAndChecks("c1"))).result
-        assert (await agent.request(Register(there.node, (new,), skip_node_update=True))).result == ""
+        there = (await agent.send_request(GetNodeWithServicesAndChecks("c1"))).result
+        assert (await agent.send_request(Register(there.node, (new,), skip_node_update=True))).result == ""
         await agent.local._sync_to_catalog()
         assert agent.local.checks["service:web"].service_tags == ("b",)
         before = c["s1"].raft("applied_index")

@@ -46,7 +46,7 @@ async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(
         writer = asyncio.create_task(write())
 
         async def apply(command: Command[Any]) -> Any:
-            return (await follower.agent.request(command)).result
+            return (await follower.agent.send_request(command)).result
 
         archive, attempts = await foreign("key", *(f"many/{n}" for n in range(20_000))), 0
         while True:
@@ -65,12 +65,14 @@ async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(
             assert await follower.get(key) == b"", key
 
         async def nodes() -> set[str]:
-            return {node.name for node in (await follower.agent.request(ListNodes())).result}
+            return {node.name for node in (await follower.agent.send_request(ListNodes())).result}
 
         # At once, and not when the leader happens to look at all members again.
         await eventually(lambda: _is(nodes(), {"elsewhere", "s1", "s2", "s3"}), "the members are registered")
         machines = [node.agent._driver.machine for node in c.servers]
-        await eventually(lambda: len({one.digest() for one in machines}) == 1, "all have the same state")
+        await eventually(
+            lambda: len({one.compute_digest() for one in machines}) == 1, "all have the same state"
+        )
         await c.stop()
         await c.start()
         assert await (await c.leader()).get("key") == b"restored"
@@ -91,7 +93,7 @@ async def test_a_leader_that_dies_in_the_middle_of_a_restore_leaves_the_old_stat
         async def apply(command: Command[Any]) -> Any:
             if isinstance(command, snapshot.StageRestorePart) and command.part.number == 1:
                 await leader.stop()
-            return (await follower.agent.request(command)).result
+            return (await follower.agent.send_request(command)).result
 
         archive = await foreign("key", *(f"{n}/{'x' * 200}" for n in range(4000)))
         try:

@@ -74,7 +74,7 @@ def datacenters(tmp_path: Path) -> Callable[..., Any]:
 def seen(node: Node) -> dict[str, str]:
     """The members of the WAN pool, as the server knows them."""
     assert node.agent.wan is not None
-    return {member.name: member.status for member in node.agent.wan.members()}
+    return {member.name: member.status for member in node.agent.wan.list_members()}
 
 
 async def introduce(dc1: Cluster, dc2: Cluster) -> None:
@@ -91,8 +91,8 @@ async def test_one_address_brings_two_datacenters_together(datacenters: Any) -> 
         assert set(seen(dc2["s1"])) == {"s1.dc1", "s2.dc1", "s1.dc2"}
         client = dc1["c1"]
         await eventually(lambda: len(client.statuses()) == 3, "the client agent knows whom to ask")
-        assert (await client.agent.request(ListDatacenters())).result == ["dc1", "dc2"]
-        assert (await dc2["s1"].agent.request(ListDatacenters())).result == ["dc2", "dc1"]
+        assert (await client.agent.send_request(ListDatacenters())).result == ["dc1", "dc2"]
+        assert (await dc2["s1"].agent.send_request(ListDatacenters())).result == ["dc2", "dc1"]
 
 
 async def test_whoever_is_asked_for_another_datacenter_has_it_answered_there(datacenters: Any) -> None:
@@ -102,8 +102,8 @@ async def test_whoever_is_asked_for_another_datacenter_has_it_answered_there(dat
         await eventually(lambda: len(dc1["c1"].statuses()) == 2, "the client agent knows whom to ask")
         for number, node in enumerate(dc1.nodes):
             key = f"from-{node.name}"
-            assert (await node.agent.request(Set(key, b"%d" % number), THERE)).result
-            assert (await node.agent.request(Get(key), THERE)).result.value == b"%d" % number
+            assert (await node.agent.send_request(Set(key, b"%d" % number), THERE)).result
+            assert (await node.agent.send_request(Get(key), THERE)).result.value == b"%d" % number
             assert await dc2["s2"].get(key) == b"%d" % number
             assert await node.get(key) is None
 
@@ -112,16 +112,16 @@ async def test_a_write_whose_answer_is_lost_between_datacenters_is_not_sent_agai
     async with datacenters((1, 0), (1, 0)) as (dc1, dc2):
         await introduce(dc1, dc2)
         here, there = dc1["s1"], await dc2.leader()
-        await here.agent.request(Set("key", b"before"), THERE)  # opens the connection
+        await here.agent.send_request(Set("key", b"before"), THERE)  # opens the connection
         await dc1.switch.cut(there.host, here.host)
-        write = asyncio.ensure_future(here.agent.request(Set("key", b"after"), THERE))
+        write = asyncio.ensure_future(here.agent.send_request(Set("key", b"after"), THERE))
         await eventually(lambda: there.times_logged(b"after"), "it arrives")
         dc1.switch.reset(there.host, here.host)
         with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
             await write
         assert told.value.code is FailureCode.UNKNOWN
         await dc1.switch.heal()
-        await here.agent.request(Get("key"), THERE)
+        await here.agent.send_request(Get("key"), THERE)
         assert there.times_logged(b"after") == 1
 
 
@@ -130,7 +130,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         await introduce(dc1, dc2)
         await dc2.leader()
         here = dc1["s1"]
-        await here.agent.request(ListDatacenters(), THERE)  # opens the connection
+        await here.agent.send_request(ListDatacenters(), THERE)  # opens the connection
         (there,) = (
             one
             for one in dc2.servers
@@ -138,7 +138,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         )
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
-        firing = asyncio.ensure_future(here.agent.request(FireEvent("a", event), THERE))
+        firing = asyncio.ensure_future(here.agent.send_request(FireEvent("a", event), THERE))
         await eventually(lambda: there.agent.events.list_by_name("a"), "it arrives")
         dc1.switch.reset(there.host, here.host)
         with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
@@ -154,11 +154,11 @@ async def test_a_key_that_misses_a_datacenter_is_not_reported_as_refused(datacen
         await dc2["s1"].stop()
         await eventually(lambda: seen(here)["s1.dc2"] == "failed", "it has failed")
         with pytest.raises(RequestFailed) as told:
-            await here.agent.request(KeyringOperation(keys.INSTALL, new))
+            await here.agent.send_request(KeyringOperation(keys.INSTALL, new))
         assert told.value.code is FailureCode.UNKNOWN
         with pytest.raises(Indeterminate):
             checked(Answer(500, {}, str(told.value).encode()))
-        (ring,) = (await here.agent.request(KeyringOperation(keys.LIST, here_only=True))).result
+        (ring,) = (await here.agent.send_request(KeyringOperation(keys.LIST, here_only=True))).result
         assert len(ring.keys) == 2
 
 
@@ -175,7 +175,7 @@ async def test_a_server_that_is_gone_is_not_asked_a_second_time(datacenters: Any
         assert first is not None
         gone = next(node for node in dc2.nodes if node.host == first.address[0])
         await gone.stop()
-        assert (await here.agent.request(Set("key", b"value"), THERE)).result
+        assert (await here.agent.send_request(Set("key", b"value"), THERE)).result
         assert servers.get_preferred_server() != first
 
 
@@ -184,11 +184,11 @@ async def test_where_nobody_answers_that_is_said_at_once(datacenters: Any) -> No
         await introduce(dc1, dc2)
         here = dc1["s1"]
         with pytest.raises(RequestFailed, match=r"^No path to datacenter$"):
-            await here.agent.request(Get("key"), Options(datacenter="dc3"))
+            await here.agent.send_request(Get("key"), Options(datacenter="dc3"))
         await dc2["s1"].stop()
         await eventually(lambda: seen(here)["s1.dc2"] == "failed", "it is missed")
         with pytest.raises(RequestFailed, match=r"^Remote DC has no server currently reachable$"):
-            await here.agent.request(Get("key"), THERE)
+            await here.agent.send_request(Get("key"), THERE)
 
 
 async def test_a_client_agent_does_not_wait_for_a_lost_datacenter_either(datacenters: Any) -> None:
@@ -198,12 +198,12 @@ async def test_a_client_agent_does_not_wait_for_a_lost_datacenter_either(datacen
         await introduce(dc1, dc2)
         server, client = dc1["s1"].agent, dc1["c1"].agent
         await eventually(lambda: len(dc1["c1"].statuses()) == 2, "the client agent knows whom to ask")
-        await client.request(Get("key"), THERE)
+        await client.send_request(Get("key"), THERE)
         await dc2["s1"].stop()
-        before = server.counters()["consul.rpc.request"]
+        before = server.collect_counters()["consul.rpc.request"]
         with pytest.raises(RequestFailed, match=r"^rpc error making call: "):
-            await client.request(Get("key"), THERE)
-        assert server.counters()["consul.rpc.request"] == before + 1, "it is asked once"
+            await client.send_request(Get("key"), THERE)
+        assert server.collect_counters()["consul.rpc.request"] == before + 1, "it is asked once"
 
 
 async def test_each_server_of_a_datacenter_is_asked_whoever_else_asks_there(
@@ -229,7 +229,7 @@ async def test_each_server_of_a_datacenter_is_asked_whoever_else_asks_there(
             raise _NoResponseError("no answer")
 
         monkeypatch.setattr(here._router, "_attempt_rpc", call)
-        await here.request(Get("key"), THERE)
+        await here.send_request(Get("key"), THERE)
         assert asked == [first.address, second.address, third.address]
 
 
@@ -240,9 +240,9 @@ async def test_what_was_one_call_too_many_elsewhere_is_done_later(
     async with datacenters((1, 0), (1, 0)) as (dc1, dc2):
         await introduce(dc1, dc2)
         here = dc1["s1"].agent
-        await here.request(Get("key"), THERE)
+        await here.send_request(Get("key"), THERE)
         monkeypatch.setattr(rpc, "CALLS_IN_PROGRESS_MAX", 0)
-        write = asyncio.ensure_future(here.request(Set("key", b"value"), THERE))
+        write = asyncio.ensure_future(here.send_request(Set("key", b"value"), THERE))
         await asyncio.wait([write], timeout=0.3)
         monkeypatch.undo()
         assert (await write).result
@@ -303,12 +303,12 @@ async def test_a_cluster_that_has_another_id_since_a_recovery_is_the_same_to_the
 
         def clusters() -> set[str]:
             """Of the second datacenter, as everybody knows them."""
-            members = [member for pool in pools for member in pool.gossip.members()]
+            members = [member for pool in pools for member in pool.gossip.list_members()]
             return {member.tags["cluster"] for member in members if member.tags["dc"] == "dc2"}
 
         await eventually(lambda: len(clusters()) == 1 and "" not in clusters(), "they have an id")
         caplog.clear()
-        await leader.agent.request(AssignClusterId("another", anew=True))  # as after a recovery
+        await leader.agent.send_request(AssignClusterId("another", anew=True))  # as after a recovery
         await eventually(lambda: clusters() == {"another"}, "everybody knows it")
         assert "another cluster" not in caplog.text
 
@@ -322,9 +322,9 @@ async def test_a_service_that_is_not_well_here_is_found_in_another_datacenter(da
         await eventually(lambda: len(dc1["c1"].statuses()) == 2, "the client agent knows whom to ask")
         client = dc1["c1"].agent
         web = Register(CatalogNode("far", address="10.9.0.1"), (Service("far", "web", "web", port=80),))
-        assert (await client.request(web, THERE)).result == ""
+        assert (await client.send_request(web, THERE)).result == ""
         query = PreparedQuery("id", "web", service=ServiceQuery("web", FailoverPolicy(nearest_n=1)))
-        assert (await client.request(PutPreparedQuery(query, is_new=True))).result == ""
+        assert (await client.send_request(PutPreparedQuery(query, is_new=True))).result == ""
 
         async def found() -> tuple[str, int, list[str]]:
             answer = json.loads((await Api(client).ask("GET", "/v1/query/web/execute")).body)
@@ -334,12 +334,12 @@ async def test_a_service_that_is_not_well_here_is_found_in_another_datacenter(da
 
         assert await found() == ("dc2", 1, ["far"])
         question = dns.message.make_query("web.query.consul", "SRV")
-        wire = await answer_dns_query(client, random.Random(1), question.to_wire(), client="", stream=False)
+        wire = await answer_dns_query(client, random.Random(1), question.to_wire(), client="", is_tcp=False)
         assert wire is not None
         ((place,),) = dns.message.from_wire(wire).answer
         assert place.to_text() == "1 1 80 far.node.dc2.consul."
         near = Register(CatalogNode("near", address="10.1.0.1"), (Service("near", "web", "web", port=80),))
-        assert (await client.request(near)).result == ""
+        assert (await client.send_request(near)).result == ""
         assert await found() == ("dc1", 0, ["near"])
 
 
@@ -368,7 +368,7 @@ async def test_a_query_that_waits_far_from_its_token_ends_with_it(datacenters: C
         await ready(dc2, eventually)
         here, there = dc1["s1"], dc2["s1"]
         await make_token(here, 'key "a" { policy = "read" }')
-        reply = await there.agent.request(Get("a"), Options(token=SECRET))
+        reply = await there.agent.send_request(Get("a"), Options(token=SECRET))
         waiting = asyncio.ensure_future(ask(there, Get("a"), SECRET, min_index=reply.index))
         pairs = there.agent._router.driver.machine.store[PAIRS]
         await eventually(lambda: len(pairs.watches), "somebody who waits")

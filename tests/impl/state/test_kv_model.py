@@ -163,10 +163,10 @@ class KVComparison(RuleBasedStateMachine):
 
     @rule()
     def restore_into_the_same(self) -> None:
-        before = self.state.digest()
+        before = self.state.compute_digest()
         self.woken.clear()
-        self.state.restore(self.state.snapshot())
-        assert self.state.digest() == before
+        self.state.restore(self.state.encode_snapshot())
+        assert self.state.compute_digest() == before
         assert len(self.woken) == len(KEYS) + len(PREFIXES)
 
     @rule(prefix=st.sampled_from(PREFIXES), separator=st.sampled_from(["", "/", "b"]))

@@ -83,21 +83,21 @@ GARBLED = [
 
 @pytest.mark.parametrize("data", GARBLED)
 def test_a_garbled_command_is_refused_and_changes_nothing(state: StateMachine, data: bytes) -> None:
-    before = state.digest()
+    before = state.compute_digest()
     with pytest.raises(GarbledCommand) as refusal:
         state.apply(5, data)
     assert refusal.value.index == 5
-    assert state.digest() == before
+    assert state.compute_digest() == before
 
 
 def test_no_index_is_applied_twice_or_late(state: StateMachine) -> None:
-    before = state.digest()
+    before = state.compute_digest()
     for index in (4, 3, 0):
         with pytest.raises(IndexOutOfOrder):
             state.apply(index, encode_command(Set("a", b"x")))
         with pytest.raises(IndexOutOfOrder):
             state.advance_last_applied(index)
-    assert state.digest() == before
+    assert state.compute_digest() == before
 
 
 def test_entries_that_are_no_commands_only_move_last_applied(state: StateMachine) -> None:
@@ -108,18 +108,18 @@ def test_entries_that_are_no_commands_only_move_last_applied(state: StateMachine
 def test_a_restored_snapshot_is_the_same_state_with_nothing_left_of_before(state: StateMachine) -> None:
     other = states.empty()
     other.apply(77, encode_command(Set("only here", b"")))
-    other.restore(state.snapshot())
-    assert other.digest() == state.digest()
+    other.restore(state.encode_snapshot())
+    assert other.compute_digest() == state.compute_digest()
     assert other.last_applied == 4
     assert kv.list_keys(other.store, "") == (4, ["a", "b/2"])
     assert kv.get_index_and_pairs_with_prefix(other.store, "b/")[0] == 4
     other.apply(5, encode_command(Set("c", b"")))
     state.apply(5, encode_command(Set("c", b"")))
-    assert other.digest() == state.digest()
+    assert other.compute_digest() == state.compute_digest()
 
 
 def test_a_view_stays_as_it_was_while_the_state_machine_goes_on(state: StateMachine) -> None:
-    expected = state.snapshot()
+    expected = state.encode_snapshot()
     view = state.capture_view()
     state.apply(5, encode_command(Set("a", b"changed")))
     state.apply(6, encode_command(DeleteTree("")))
@@ -132,21 +132,21 @@ def test_snapshots_larger_than_a_chunk_come_back_whole() -> None:
         machine.apply(index, encode_command(Set(f"key {index % 700}", b"%d" % index)))
     for index in range(1500, 1900):
         machine.apply(index, encode_command(Delete(f"key {index - 1500}")))
-    other.restore(machine.snapshot())
-    assert other.digest() == machine.digest()
+    other.restore(machine.encode_snapshot())
+    assert other.compute_digest() == machine.compute_digest()
     assert (len(other.store[PAIRS]), len(other.store[TOMBSTONES])) == (300, 400)
 
 
 def test_every_truncated_snapshot_is_refused_and_changes_nothing(state: StateMachine) -> None:
-    snapshot = state.snapshot()
-    before = state.digest()
+    snapshot = state.encode_snapshot()
+    before = state.compute_digest()
     for size in range(len(snapshot)):
         with pytest.raises(GarbledSnapshot):
             state.restore(snapshot[:size])
     for wrong in (snapshot + snapshot, snapshot + b"\0", snapshot.replace(b"version\x02", b"version\x03")):
         with pytest.raises(GarbledSnapshot):
             state.restore(wrong)
-    assert state.digest() == before
+    assert state.compute_digest() == before
 
 
 def test_the_encoding_of_a_snapshot_is_this() -> None:
@@ -154,15 +154,15 @@ def test_the_encoding_of_a_snapshot_is_this() -> None:
     commands: list[AnyCommand] = [Set("a", b"1"), Set("b/1", b"2"), Set("b/2", b"3", 4), Delete("b/1")]
     for index, command in enumerate(commands, 1):
         state.apply(index, encode_command(command))
-    assert state.snapshot().hex(" ", -8).split() == GOLDEN_SNAPSHOT.split()
+    assert state.encode_snapshot().hex(" ", -8).split() == GOLDEN_SNAPSHOT.split()
 
 
 def test_digests_differ_where_states_do(state: StateMachine) -> None:
-    digests = {state.digest()}
+    digests = {state.compute_digest()}
     commands: list[AnyCommand] = [Set("a", b"1"), Set("a", b"2"), Set("a", b"2", 1), ReapTombstones(4)]
     for index, command in enumerate(commands, 5):
         state.apply(index, encode_command(command))
-        digests.add(state.digest())
+        digests.add(state.compute_digest())
     assert len(digests) == 5
 
 

@@ -50,7 +50,7 @@ def test_a_query_is_told_of_all_that_it_rests_on_and_of_nothing_else(store: Stor
 
 def test_what_is_undone_is_as_it_was_in_all_tables(store: Store) -> None:
     def content() -> object:
-        return [(table.index, table.rows()) for table in store.tables]
+        return [(table.index, table.list_rows()) for table in store.tables]
 
     before = content()
     store.begin_transaction()
@@ -79,4 +79,4 @@ def test_a_snapshot_with_a_table_of_a_later_version_is_refused() -> None:
     later.store[ROWS].put(1, Row("a"))
     state = states.empty()
     with pytest.raises(GarbledSnapshot, match="it has the unknown table rows"):
-        state.restore(later.snapshot())
+        state.restore(later.encode_snapshot())

@@ -38,7 +38,7 @@ def execute(state: StateMachine, *operations: Operation) -> TransactionResult:
 
 def contents(state: StateMachine) -> object:
     """All but how far it has applied."""
-    return state.store[PAIRS].rows(), state.store[TOMBSTONES].rows(), state.store[PAIRS].index
+    return state.store[PAIRS].list_rows(), state.store[TOMBSTONES].list_rows(), state.store[PAIRS].index
 
 
 def keys(pairs: Sequence[Pair]) -> list[str]:
@@ -149,11 +149,11 @@ def test_a_transaction_wakes_who_waits_once_and_only_if_it_happened(state: State
 
 
 def test_what_only_reads_can_be_asked_of_a_state_without_an_index(state: StateMachine) -> None:
-    before = state.digest()
+    before = state.compute_digest()
     _, outcome = ReadOnlyTransaction(
         (Operation("get", "a"), Operation("check-index", "b/1", index=2))
     ).execute(state.store)
     assert keys(outcome.pairs) == ["a", "b/1"]
     with pytest.raises(ValueError, match="cannot contain a write"):
         ReadOnlyTransaction((Operation("get", "a"), Operation("delete", "a")))
-    assert state.digest() == before
+    assert state.compute_digest() == before

@@ -106,7 +106,7 @@ def test_a_restore_wakes_everyone() -> None:
     watched = Watched()
     watched.watch_key("a")
     watched.watch_prefix("b")
-    watched.state.restore(states.empty().snapshot())
+    watched.state.restore(states.empty().encode_snapshot())
     assert watched.woken == ["key a", "prefix b"]
 
 

@@ -59,7 +59,7 @@ class PowerCutDisk:
             left[name] = data
         return PowerCutDisk(left)
 
-    def names(self) -> list[str]:
+    def list_file_names(self) -> list[str]:
         return sorted(self.seen)
 
     def read(self, name: str) -> bytes:

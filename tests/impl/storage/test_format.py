@@ -51,7 +51,7 @@ def test_the_format_of_a_segment_is_this(new_disk: NewDisk) -> None:
         return disk
 
     disk = asyncio.run(scenario())
-    assert disk.names() == [SEGMENT]
+    assert disk.list_file_names() == [SEGMENT]
     assert disk.read(SEGMENT).hex(" ", -8).split() == GOLDEN_SEGMENT.split()
 
 
@@ -71,7 +71,7 @@ def test_files_written_in_this_format_can_be_read(new_disk: NewDisk) -> None:
 @pytest.mark.parametrize("kind", ["log", "snapshot"])
 def test_another_version_of_the_format_is_refused_by_its_number(new_disk: NewDisk, kind: str) -> None:
     disk = stored(new_disk)
-    file = max(name for name in disk.names() if name.startswith(kind))
+    file = max(name for name in disk.list_file_names() if name.startswith(kind))
     content = bytearray(disk.read(file))
     content[8] = 2
     with pytest.raises(UnknownVersion, match=r"format version 2 .* this program knows version 1") as refusal:
@@ -96,8 +96,8 @@ async def damage_found(disk: Any) -> CorruptData:
 def test_any_flipped_bit_is_refused_with_file_and_offset(new_disk: NewDisk) -> None:
     # Even in the last batch: what a power cut leaves of one is short or has an empty sector.
     async def scenario(disk: Any) -> None:
-        assert len(disk.names()) == 3
-        for file in disk.names():
+        assert len(disk.list_file_names()) == 3
+        for file in disk.list_file_names():
             for position, content in flipped(disk.read(file)):
                 damage = await damage_found(new_disk({**disk.durable, file: content}))
                 assert damage.file == file
@@ -110,7 +110,7 @@ def test_bytes_that_went_to_another_place_are_refused_even_if_they_are_whole_bat
     new_disk: NewDisk,
 ) -> None:
     async def scenario(disk: Any) -> None:
-        for file in (name for name in disk.names() if name.startswith("log")):
+        for file in (name for name in disk.list_file_names() if name.startswith("log")):
             content = disk.read(file)
             starts = [at for at in range(len(content)) if content.startswith(b"BTCH", at)]
             pieces = list(pairwise(starts))
@@ -129,7 +129,7 @@ def test_damage_before_the_last_batch_is_refused_even_where_it_looks_like_a_torn
     new_disk: NewDisk,
 ) -> None:
     async def scenario(disk: Any) -> None:
-        for file in (name for name in disk.names() if name.startswith("log")):
+        for file in (name for name in disk.list_file_names() if name.startswith("log")):
             content = disk.read(file)
             last_batch = content.rindex(b"BTCH")
             for start in range(content.index(b"BTCH"), last_batch):
@@ -156,7 +156,7 @@ def test_an_older_segment_that_is_cut_short_is_refused(new_disk: NewDisk) -> Non
 
 def test_a_batch_of_another_place_is_not_taken_for_the_one_that_is_due(new_disk: NewDisk) -> None:
     disk = stored(new_disk)
-    newest = max(name for name in disk.names() if name.startswith("log"))
+    newest = max(name for name in disk.list_file_names() if name.startswith("log"))
     content = disk.read(newest)
     last_batch = content.rindex(b"BTCH")
     with pytest.raises(CorruptData, match="is due") as damage:

@@ -99,7 +99,7 @@ def test_a_torn_tail_is_cut_and_reported(new_disk: NewDisk) -> None:
         storage, _ = await Storage.open(disk)
         storage.append(None, entries(1, 2))
         await storage.sync()
-        (file,) = disk.names()
+        (file,) = disk.list_file_names()
         size = len(disk.read(file))
         storage.append(None, entries(3, 4))
         await storage.sync()
@@ -159,7 +159,7 @@ def test_a_failed_write_or_flush_ends_the_use_of_the_store(
         storage.append(None, entries(1, 1))
         with pytest.raises(DiskFailed) as failure:
             await storage.sync()
-        assert (failure.value.errno, failure.value.file) == (number, disk.names()[0])
+        assert (failure.value.errno, failure.value.file) == (number, disk.list_file_names()[0])
         disk.errors.clear()  # the disk is well again, and still nothing may be pretended
         before = list(disk.calls)
         with pytest.raises(DiskFailed):
@@ -236,10 +236,10 @@ def test_snapshots_remove_what_they_cover_but_neither_term_nor_vote(new_disk: Ne
         storage, _ = await Storage.open(disk, trailing_entries=0)
         storage.append(HardState(7, "b"), entries(1, 100))
         await storage.sync()
-        size = sum(len(disk.read(name)) for name in disk.names())
+        size = sum(len(disk.read(name)) for name in disk.list_file_names())
         for index in (50, 99, 100):
             await storage.install_snapshot(snapshot(index))
-        assert sum(len(disk.read(name)) for name in disk.names()) < size / 5
+        assert sum(len(disk.read(name)) for name in disk.list_file_names()) < size / 5
         restored = await after_losing_all_that_is_not_durable(disk, trailing_entries=0)
         assert restored == RestoredState(HardState(7, "b"), snapshot(100), [])
 
@@ -316,8 +316,8 @@ def test_segments_grow_to_their_size_and_the_log_goes_on_in_the_next(new_disk: N
         for index in range(1, 31):
             storage.append(None, entries(index, index))
             await storage.sync()
-        assert len(disk.names()) > 3
-        assert all(len(disk.read(name)) < 300 for name in disk.names())
+        assert len(disk.list_file_names()) > 3
+        assert all(len(disk.read(name)) < 300 for name in disk.list_file_names())
         restored = await after_losing_all_that_is_not_durable(disk)
         assert restored == RestoredState(HardState(5, "a"), None, entries(1, 30))
 
@@ -328,16 +328,16 @@ def test_a_removed_segment_that_a_power_cut_brings_back_is_removed_again(new_dis
     async def scenario() -> None:
         disk = new_disk()
         storage, _ = await Storage.open(disk, trailing_entries=0)
-        (first,) = disk.names()
+        (first,) = disk.list_file_names()
         storage.append(None, entries(1, 9))
         await storage.sync()
         old = disk.read(first)
         await storage.install_snapshot(snapshot(9))
-        assert first not in disk.names()
+        assert first not in disk.list_file_names()
         disk = new_disk({**disk.durable, first: old})
         _, restored = await Storage.open(disk)
         assert restored == RestoredState(HardState(0, None), snapshot(9), [])
-        assert first not in disk.names()
+        assert first not in disk.list_file_names()
 
     asyncio.run(scenario())
 
@@ -350,7 +350,7 @@ def test_a_missing_segment_is_missed(new_disk: NewDisk, position: int) -> None:
         for index in range(1, 10):
             storage.append(None, entries(index, index))
             await storage.sync()
-        file = disk.names()[position]
+        file = disk.list_file_names()[position]
         del disk.durable[file]
         with pytest.raises(CorruptData, match="missing") as damage:
             await after_losing_all_that_is_not_durable(disk)

@@ -180,14 +180,14 @@ class _KVMachine:
         else:
             self._machine.advance_last_applied(entry.index)
 
-    def snapshot(self) -> bytes:
-        return self._machine.snapshot()
+    def encode_snapshot(self) -> bytes:
+        return self._machine.encode_snapshot()
 
     def restore(self, data: bytes) -> None:
         self._machine.restore(data)
 
-    def digest(self) -> object:
-        return self._machine.digest()
+    def compute_digest(self) -> object:
+        return self._machine.compute_digest()
 
     def make_command(self, number: int) -> bytes:
         key = f"key {number * 7 % 5}"
@@ -296,7 +296,7 @@ def a_deaf_server_hears_again(system: System, seed: int) -> None:
     cluster.advance_time(1000 * MILLISECOND_NS)
     leader, term = cluster.get_current_leader(), cluster.get_current_leader().term
     deaf = cluster.list_other_servers(leader.id)[0]
-    cluster.cut((other, deaf) for other in cluster.list_other_servers(deaf))
+    cluster.cut_links((other, deaf) for other in cluster.list_other_servers(deaf))
     cluster.advance_time(10 * cluster.config.election_timeout_ns)
     cluster.heal()
     cluster.advance_time(5 * cluster.config.election_timeout_ns)
@@ -362,7 +362,7 @@ def start_pool(system: System, seed: int, count: int, **options: Any) -> tuple[P
     names, and the instrumented class for starting more agents."""
     core = GossipInvariants().instrument_core_class(system.gossip)
     pool = Pool(seed, **options)
-    return pool, pool.start_joined(count, core), core
+    return pool, pool.start_and_join_agents(count, core), core
 
 
 def news_in_any_order(system: System, seed: int) -> None:
@@ -410,7 +410,7 @@ def restart_after_many_lives(system: System, seed: int) -> None:
     )
     pool.start("n2", core=core)
     pool.join("n2", "n1")
-    _require_condition_within(pool, pool.all_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
+    _require_condition_within(pool, pool.do_all_agents_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
 
 
 def a_member_fails(system: System, seed: int) -> None:
@@ -498,7 +498,10 @@ def a_healed_partition(system: System, seed: int) -> None:
     pool.heal()
     before = len(pool.list_member_changes("failed"))
     _require_condition_within(
-        pool, pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence"
+        pool,
+        pool.do_all_agents_agree,
+        formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND),
+        "Convergence",
     )
     after = len(pool.list_member_changes("failed"))
     _require(before == after, "No False Failure", "who is up and connected was declared failed after a heal")
@@ -544,10 +547,10 @@ def a_name_is_claimed(system: System, seed: int) -> None:
     pool, _, _ = start_pool(system, seed, 4)
     claim = Alive(9, "n2", wire.pack_ip_address("10.9.9.9"), 7946, b"", VERSIONS)
     packet = wire.encode_packet([wire.encode(claim)], checksum=False)
-    before = pool.core("n1").get_member("n2")
+    before = pool.get_core("n1").get_member("n2")
     pool.deliver_input("n1", lambda agent, now_ns: agent.on_datagram(packet, ("10.9.9.9", 7946), now_ns))
     pool.run(2 * SECOND)
-    after = pool.core("n1").get_member("n2")
+    after = pool.get_core("n1").get_member("n2")
     same = before and after and before.address == after.address
     _require(same, "Name Ownership", f"the living {before} was replaced by {after}")
 
@@ -562,7 +565,7 @@ def a_name_moves(system: System, seed: int) -> None:
     pool.start("n2", core=core, address=("10.9.9.9", 7946))
     pool.join("n2", "n1")
     _require_condition_within(
-        pool, pool.all_agree, formulas.compute_convergence_bound_ns(LAN, 4, 0), "Name Ownership"
+        pool, pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 4, 0), "Name Ownership"
     )
 
 

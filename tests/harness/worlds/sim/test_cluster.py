@@ -98,7 +98,7 @@ def test_a_program_gets_its_arguments_its_environment_and_its_ports(
             async def run(ports):
                 print(arguments, environment["OF_THE_NODE"], "PATH" in environment)
                 ports.disk.append("file", b"content")
-                print(ports.disk.names(), ports.clock.wall_ns(), type(ports.random).__name__)
+                print(ports.disk.list_file_names(), ports.clock.wall_ns(), type(ports.random).__name__)
                 return 0
             return run
         """,
@@ -674,7 +674,7 @@ def test_a_violation_stops_everything_where_it_is_and_is_told_once(
         await cluster.start("n3", [*argv, "1"], {})
         await asyncio.sleep(100)
         assert sizes == [len(cluster._nodes[node].disk.read("log")) for node in ("n1", "n2")]
-        assert not cluster._nodes["n3"].disk.names()
+        assert not cluster._nodes["n3"].disk.list_file_names()
         assert cluster.exits == []
 
     on_cluster(scenario)

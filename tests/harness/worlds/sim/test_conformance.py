@@ -132,14 +132,16 @@ def heals_no_disk(cluster: SimCluster) -> None:
 
 def only_says_that_something_rots(cluster: SimCluster) -> None:
     async def broken(node: str, record: str, files: Sequence[str] = ()) -> str | None:
-        return "byte 0 of kept" if cluster._nodes[node].disk.names() else None
+        return "byte 0 of kept" if cluster._nodes[node].disk.list_file_names() else None
 
     cluster.inject_bit_rot = broken  # type: ignore[method-assign]
 
 
 def only_says_that_something_is_elsewhere(cluster: SimCluster) -> None:
     async def broken(node: str, record: str, files: Sequence[str] = ()) -> str | None:
-        return "the sector of byte 0 of kept is at 512" if cluster._nodes[node].disk.names() else None
+        return (
+            "the sector of byte 0 of kept is at 512" if cluster._nodes[node].disk.list_file_names() else None
+        )
 
     cluster.inject_misdirected_write = broken  # type: ignore[method-assign]
 

@@ -55,7 +55,7 @@ class Machine:
         self.boot()
 
     def content(self) -> dict[str, bytes]:
-        return {name: self.port.read(name) for name in self.port.names()}
+        return {name: self.port.read(name) for name in self.port.list_file_names()}
 
 
 def outcomes(
