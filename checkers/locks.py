@@ -66,6 +66,8 @@ class Locks:
     """The number of processes that may hold the lock at the same time."""
     free_seconds: float | None = None
     """The time within which a lock must be free again after its holder goes silent. None: not checked."""
+    requires_expiry: bool = False
+    """Whether a lock that is not freed is a failure of liveness, which fails a run without any promise."""
 
     @property
     def name(self) -> str:
@@ -94,6 +96,8 @@ class Locks:
                 evidence += lock.check_for_stuck_lock(
                     _find_first_success_after_heal_ns(history), self.free_seconds
                 )
+        stuck = [one for one in evidence if self.requires_expiry and one.kind in _TIMED_KINDS]
+        evidence = stuck or evidence
         overlapping = sum(len(pairs) for pairs, _ in overlaps)
         validities: list[Validity] = ["valid"]
         if evidence:
@@ -117,6 +121,7 @@ class Locks:
         return Verdict(
             checker=self.name,
             valid=worst(validities),
+            outcome="liveness" if stuck else "safety",
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
             details={

@@ -89,7 +89,9 @@ class Mutex(Lock):
         return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Locks(free_seconds=FREE_SECONDS), *build_common_checkers(test)
+        # A system that allows two holders must still free the lock of a silent client.
+        allows_overlap = test.promise is not None and not test.promise.given
+        return Locks(free_seconds=FREE_SECONDS, requires_expiry=allows_overlap), *build_common_checkers(test)
 
 
 class LockClient:

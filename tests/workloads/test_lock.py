@@ -11,9 +11,11 @@ import pytest
 
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
+from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
-from splitbrain.harness.history import Op
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.run.checking import verdict_to_outcome
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.clients import Disconnected, Refused
@@ -81,3 +83,18 @@ def test_sessions_exclude_nobody_for_sure_and_tokens_do(monkeypatch: pytest.Monk
     open_to_all = run()
     assert open_to_all.failure == "invalid: locks"
     assert "Stale token accepted" in open_to_all.results.summary
+
+
+@pytest.mark.parametrize(("refused_at", "outcome"), [(4, "allowed"), (20, "no liveness")])
+def test_a_mutex_that_may_have_two_holders_must_still_be_freed(refused_at: int, outcome: str) -> None:
+    test = build_test(SweepPlan(workloads=("mutex",)).build_test_record("mutex", 0))
+    assert test.promise is not None and not test.promise.given
+    events = [(0, "invoke", 0), (1, "ok", 0), (1, "invoke", 1), (2, "ok", 1)]
+    events += [(refused_at, "invoke", 2), (refused_at, "fail", 2)]
+    history = History(
+        Op(index, seconds * 10**9, type_, process, "acquire", key="l0")
+        for index, (seconds, type_, process) in enumerate(events)
+    )
+    verdict = build_checkers(test)[0].check(history)
+    assert verdict_to_outcome(verdict) == outcome
+    assert verdict.summary.startswith("Two holders" if outcome == "allowed" else "Lock is not free")
