@@ -36,6 +36,7 @@ from splitbrain.harness.faults.timeline import (
     ClusterCondition,
     Fault,
     describe_target,
+    find_first_unsurvivable_fault_ns,
     has_fault_taken_effect,
     list_cluster_conditions,
     list_effective_faults,
@@ -43,7 +44,7 @@ from splitbrain.harness.faults.timeline import (
     parse_links,
 )
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import SAFETY_ONLY_FROM, Evidence, Verdict
 
 FAULTS_MAX = 200
 """The maximum number of faults that the details list individually."""
@@ -69,6 +70,8 @@ class Faults:
     time_limit: float = 0.0
     """The planned duration of the run in seconds. Missing faults do not count against a run that ended
     earlier."""
+    safety_only: bool = False
+    """Whether the run has faults that no system has to survive. The verdict then says when they began."""
 
     @property
     def name(self) -> str:
@@ -88,6 +91,8 @@ class Faults:
             details["faults not told"] = len(effective) - FAULTS_MAX
         if len(done) > len(effective):
             details["faults without effect"] = len(done) - len(effective)
+        if self.safety_only and (from_ns := find_first_unsurvivable_fault_ns(history)) is not None:
+            details[SAFETY_ONLY_FROM] = from_ns / 1e9
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
@@ -131,9 +136,13 @@ class Faults:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
-        if untested := " ".join(
-            filter(None, (self._describe_missing_failover(effective), _describe_unverified_faults(effective)))
-        ):
+        notes = [self._describe_missing_failover(effective), _describe_unverified_faults(effective)]
+        if self.safety_only:
+            notes.append(
+                f"From {details.get(SAFETY_ONLY_FROM, 0.0):.1f} s on, only safety was checked: no system has "
+                "to survive these faults, so nodes may exit and need not recover."
+            )
+        if untested := " ".join(filter(None, notes)):
             details["untested"] = untested
             summary += f" {untested}"
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)

@@ -343,6 +343,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
         },
         seconds=test.system.fault_seconds(test.options),
         time_limit=test.time_limit,
+        safety_only=test.nemesis.safety_only,
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in own]

@@ -23,6 +23,9 @@ EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""
 
+SAFETY_ONLY_FROM = "only safety from"
+"""The key in `Verdict.details` for the time, in seconds, of the first fault that no system has to survive."""
+
 _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid": 3}
 
 

@@ -281,6 +281,23 @@ def list_injected_faults(history: History) -> list[Fault]:
     return [replace(one, leaders=_list_leader_changes_during_fault(leaders, one)) for one in found]
 
 
+def find_first_unsurvivable_fault_ns(history: History) -> int | None:
+    """Return the time at which the first fault that no system has to survive was invoked, or None.
+
+    A fault counts too if its kind is unknown, or if the history does not show how its start completed.
+    """
+    for begun, completed in history.nemesis:
+        verb, _, kind = begun.f.partition("-")
+        if verb == "start" and (
+            kind not in KINDS
+            or completed is None
+            or completed.error is not None
+            or get_fault_kind(kind, completed.value).safety_only
+        ):
+            return begun.time
+    return None
+
+
 def find_kills_that_forced_elections(history: History) -> Iterator[Fault]:
     """Yield a "kill" fault for each leader that the nemesis restarted in order to force an election.
 

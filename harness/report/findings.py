@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.faults.timeline import find_first_unsurvivable_fault_ns, list_injected_faults
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.anomalies import NamedAnomaly, name_broken_invariant, rank_anomalies
 from splitbrain.harness.report.divergence import Divergence, find_first_divergence, parse_differences
@@ -54,7 +54,8 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
     problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
     if any(fault.effects.safety_only for fault in list_injected_faults(history)):
-        problems = [one for one in problems if one.headline != _CRASH]  # such a fault allows an exit
+        allowed_from = (find_first_unsurvivable_fault_ns(history) or 0) / 1e9  # such a fault allows an exit
+        problems = [one for one in problems if one.headline != _CRASH or one.at < allowed_from]
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
     if not found:
         return []

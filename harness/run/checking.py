@@ -6,9 +6,11 @@ Rules
 2. The outcome is the most severe finding. In order: a broken promise, a failed set-up, a crashed agent, a
    fault that was not injected, a system that did not recover, an unknown result.
 3. A run with any problem other than an interruption is not `valid`. Faults that no system has to survive
-   excuse only a system that does not serve. A promise that could not be checked stays unknown.
+   excuse only a system that does not serve, and no crash before the first of them. A promise that could not
+   be checked stays unknown.
 4. A time bound holds in a healthy cluster. If a problem shows that the cluster was not healthy, a verdict
-   that rests only on such a bound is `unknown`, and the problem decides the outcome.
+   that rests only on such a bound is `unknown`, and the problem decides the outcome. A crash does
+   not excuse a bound that was missed well before it.
 5. A higher speed is such a problem, but only if the run has missed a time bound. It excuses every verdict
    on liveness too.
 """
@@ -29,7 +31,7 @@ from splitbrain.harness.report.anomalies import name_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.test import Checker
-from splitbrain.harness.verdict import EXCUSED_BY, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, SAFETY_ONLY_FROM, Verdict
 
 CHECK_TIMEOUT = 120.0
 """Seconds that one checker may take."""
@@ -71,6 +73,9 @@ _EXCUSE_REASONS = {
     "speed": "the cluster ran faster than normal",
 }
 
+_EXIT_SECONDS = 5.0
+"""How long a crashing process may have been out of service before it exits."""
+
 _TIMED = ("setup", "recovery", "no-success", "injection", "crowded")
 """The problems that a lack of time can cause."""
 
@@ -88,7 +93,7 @@ def judge(
     """
     verdicts = [check(one, history, CHECK_TIMEOUT) for one in checkers]
     problems = _drop_speed_unless_late(verdicts, problems, safety_only)
-    verdicts = [withdraw_if_excused(verdict, problems) for verdict in verdicts]
+    verdicts = [withdraw_if_excused(one, _drop_later_crashes(problems, one, history)) for one in verdicts]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
     counts = _count_outcomes(history)
     return Results(
@@ -100,6 +105,21 @@ def judge(
         counts=counts,
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
     )
+
+
+def _drop_later_crashes(
+    problems: Sequence[Problem | ProblemRecord], verdict: Verdict, history: History
+) -> Sequence[Problem | ProblemRecord]:
+    """Return the problems, without the crashes that came too late to explain the verdict's evidence."""
+    if "crash" not in _list_excuses(verdict) or all(problem.at is None for problem in problems):
+        return problems
+    if not verdict.evidence or not all(evidence.operations for evidence in verdict.evidence):
+        return problems
+    last = max(max(evidence.operations) for evidence in verdict.evidence)
+    if any(invocation.index <= last and completion is None for invocation, completion in history.pairs()):
+        return problems  # an operation that never completed may have become late at any time
+    latest = history.ops[last].time / 1e9 + _EXIT_SECONDS
+    return [problem for problem in problems if problem.at is None or problem.at <= latest]
 
 
 def _drop_speed_unless_late(
@@ -151,8 +171,11 @@ def decide_outcome(
 ) -> tuple[Outcome, str]:
     """Return the outcome of a run with these verdicts and problems, and the most severe reason for it."""
     exempt = [one.details.get("recovery exempt from", 0.0) for one in verdicts if one.recovery_exempt]
-    excused_from = 0.0 if safety_only else min(exempt, default=0.0)
-    safety_only = safety_only or bool(exempt)
+    if safety_only:
+        times = [one.details[SAFETY_ONLY_FROM] for one in verdicts if SAFETY_ONLY_FROM in one.details]
+        exempt.append(min(times, default=0.0))
+    excused_from = min(exempt, default=0.0)
+    safety_only = bool(exempt)
     # Problems come first, because they explain a verdict that is equally severe.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)

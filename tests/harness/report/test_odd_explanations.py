@@ -58,6 +58,17 @@ def test_excused_exit_is_not_a_wrong_event(story):
     assert "crashed" not in first, first
 
 
+def test_exit_before_the_excusing_fault_is_a_wrong_event(story):
+    story.call(3, "n1", "add", 7)
+    story.call(9, "n3", "read", None, [])
+    story.inject("syscall-error", 1, 2.5, {"fired": {"n2": {"after": 0.5}}}, nodes=["n2"])
+    crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", at=0.5)]
+    story.explain(SetFull())
+    results = judge(History(story.run.ops()), [SetFull()], crash, safety_only=True)
+    (story.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))
+    assert "n2 exited by itself" in " ".join(explain_run(story.directory))
+
+
 def test_fault_cut_short_by_a_violation(story):
     story.call(1, "n1", "add", 7)
     story.run.add(2, "info", "nemesis", "start-upgrade")

@@ -12,6 +12,7 @@ from typing import cast
 
 import pytest
 
+from splitbrain.checkers.faults import Faults
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
@@ -19,7 +20,7 @@ from splitbrain.harness.run.checking import check, check_and_write_results, judg
 from splitbrain.harness.run.problems import Problem, ProblemKind
 from splitbrain.harness.simulation.scenario import compute_failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
-from splitbrain.harness.verdict import Validity, Verdict
+from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 HISTORY = History(
     [
@@ -222,3 +223,59 @@ def test_a_withdrawn_safety_verdict_does_not_pass_where_crashes_are_allowed():
         judge(HISTORY, [Says(lambda: differs)], [Problem("crash", "n5")], safety_only=True).outcome
         == "unknown"
     )
+
+
+@pytest.mark.parametrize("safety_only", [False, True])
+@pytest.mark.parametrize(
+    ("operations", "crashed_at", "valid"),
+    [
+        ([0, 2], 2.0, "unknown"),
+        ([0, 2], 4.0, "unknown"),
+        ([0, 2], None, "unknown"),
+        ([0, 2], 20.0, "invalid"),
+        ([3], 20.0, "unknown"),
+        ([], 20.0, "unknown"),
+    ],
+)
+def test_a_crash_does_not_excuse_a_bound_missed_long_before(operations, crashed_at, valid, safety_only):
+    evidence = [Evidence(kind="late", summary="Late.", operations=operations)]
+    late = Verdict(
+        checker="says", valid="invalid", summary="Late.", evidence=evidence, details={"excused by": ["crash"]}
+    )
+    results = judge(HISTORY, [Says(lambda: late)], [Problem("crash", "n5", crashed_at)], safety_only)
+    assert results.verdicts[0].valid == valid
+    assert (results.outcome == "invalid") == (valid == "invalid")
+
+
+def make_history_with_broken_disk() -> History:
+    """Return a history in which a disk is slow from 2 s to 4 s, and takes from 10 s to 11 s to break."""
+    slow, broken = ({"nodes": ["n1"], "condition": condition} for condition in ("slow", "full"))
+    events = [
+        (0, "invoke", 0, "read", None),
+        (1, "ok", 0, "read", None),
+        (2, "info", "nemesis", "start-disk", None),
+        (2, "info", "nemesis", "start-disk", slow),
+        (4, "info", "nemesis", "stop-disk", None),
+        (4, "info", "nemesis", "stop-disk", slow),
+        (10, "info", "nemesis", "start-disk", None),
+        (11, "info", "nemesis", "start-disk", broken),
+        (12, "invoke", 0, "read", None),
+        (13, "ok", 0, "read", None),
+    ]
+    return History(
+        Op(index, seconds * 10**9, type_, process, f, value=value)
+        for index, (seconds, type_, process, f, value) in enumerate(events)
+    )
+
+
+@pytest.mark.parametrize(("at", "outcome"), [(1.0, "crashed"), (3.0, "crashed"), (10.5, "valid")])
+def test_a_broken_disk_excuses_no_earlier_crash(at, outcome):
+    crash = Problem("crash", "n2 ended on its own", at)
+    results = judge(make_history_with_broken_disk(), [VALID, Faults(safety_only=True)], [crash], True)
+    assert results.outcome == outcome
+
+
+def test_a_pass_says_that_only_safety_was_checked():
+    results = judge(make_history_with_broken_disk(), [VALID, Faults(safety_only=True)], [], True)
+    assert results.outcome == "valid"
+    assert "From 10.0 s on, only safety was checked" in results.summary
