@@ -25,7 +25,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.history import NOTHING, History, Op, OpType
 from splitbrain.harness.history.columns import PAIR, PLAIN, Columns, Values
-from splitbrain.harness.history.stored import Events
+from splitbrain.harness.history.stored import EventData
 
 READ, WRITE, CAS = range(3)
 _FS = ("read", "write", "cas")
@@ -179,7 +179,7 @@ def history(operations: Operations) -> History:
         first,
         np.where(f == CAS, operations.written[op], 0),
     )
-    return History(Events(_Rows(columns, values), columns, values=values))
+    return History(EventData(_Rows(columns, values), columns, values=values))
 
 
 class _Rows(Sequence[Op]):

@@ -125,11 +125,11 @@ class Watched:
 
     async def look(self) -> dict[str, list[Look]]:
         """Wait for the sampling period, and return each node's samples from it."""
-        sizes = {node: self._cluster.log(node).stat().st_size for node in self._cluster.nodes}
+        sizes = {node: self._cluster.get_log_path(node).stat().st_size for node in self._cluster.nodes}
         await asyncio.sleep(self._seconds)
         found = {}
         for node, size in sizes.items():
-            lines = self._cluster.log(node).read_text()[size:].split("\n")[1:-1]
+            lines = self._cluster.get_log_path(node).read_text()[size:].split("\n")[1:-1]
             found[node] = [Look(*map(int, line.split())) for line in lines]
         if not self._base_ns:
             self._base_ns = {

@@ -183,11 +183,11 @@ import json, resource, sys, time
 from splitbrain.checkers.elle import analysis, reader
 
 began = time.perf_counter()
-analysis.analyse(reader.read(sys.argv[3]), sys.argv[2]).verdict()
+analysis.analyse(reader.read(sys.argv[3]), sys.argv[2]).to_verdict()
 loaded = time.perf_counter()
 transactions = reader.read(sys.argv[1])
 read = time.perf_counter()
-verdict = analysis.analyse(transactions, sys.argv[2]).verdict()
+verdict = analysis.analyse(transactions, sys.argv[2]).to_verdict()
 over = time.perf_counter()
 print(json.dumps({
     "load": loaded - began,

@@ -98,7 +98,7 @@ class Load:
 
 async def cut_leader_off(cluster: Cluster, options: Options, load: Load) -> dict[str, float]:
     """Isolate the leader, and then heal. Return the seconds until the first successful read and write."""
-    leader = await Proconsul().leader(cluster, options)
+    leader = await Proconsul().fetch_leader_node(cluster, options)
     if leader is None:
         raise SystemExit("no leader, though every node serves")
     load.successes.clear()

@@ -77,7 +77,7 @@ def main() -> None:
                     follower.check_event(op)
                 print(
                     f"{clients:>8} {keys:>5} {crash_rate:>6.1%} {len(ops):>8} {cost:>9.2f} "
-                    f"{follower.kept:>6}",
+                    f"{follower.stored_version_count:>6}",
                     flush=True,
                 )
     print(f"\n{'adds':>8} {'events':>8} {'us/event':>9}")

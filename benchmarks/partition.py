@@ -63,9 +63,9 @@ async def _measure(cluster: Cluster, rounds: int) -> tuple[list[float], list[flo
 
 async def _verify(probes: Probes, cut: set[Link]) -> None:
     await probes.cluster.cut(cut)
-    await probes.assert_passing(LINKS - cut)
+    await probes.assert_only_links_work(LINKS - cut)
     await probes.cluster.cut([])
-    await probes.assert_passing(LINKS)
+    await probes.assert_only_links_work(LINKS)
     print(
         f"verified: {len(cut)} links dropped, the other {len(LINKS - cut)} passed; after the heal all passed"
     )

@@ -62,7 +62,7 @@ class Registers:
         self.operations = operations
 
     def generator(self, test: Test) -> Source:
-        random = test.random("registers")
+        random = test.make_random_generator("registers")
         values = iter(range(10**12))
         last = dict.fromkeys(range(100), 0)
 
@@ -92,7 +92,7 @@ class Registers:
     def make_probe_operation(self) -> Operation:
         return Operation("read", key=0)
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

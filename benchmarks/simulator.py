@@ -30,7 +30,7 @@ from tempfile import TemporaryDirectory
 from splitbrain.harness import report
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
@@ -70,7 +70,9 @@ def measure(record: TestRecord) -> Run:
             problems = run_synchronously(test, world, directory, PhaseRecorder())
         with measured.phase("checks"):
             history = History.read(directory / "history.jsonl")
-            results = judge(history, build_checkers(test), problems, test.nemesis.safety_only)
+            results = check_history_and_decide_outcome(
+                history, build_checkers(test), problems, test.nemesis.safety_only
+            )
         with measured.phase("report"):
             write_test(directory, record)
             write_results(directory, results)

@@ -51,7 +51,8 @@ async def await_leader(test: Test, cluster: Cluster, former: str | None = None) 
     while True:
         with suppress(Refused, Indeterminate, OSError):
             async with asyncio.timeout(5):
-                if (leader := await test.system.leader(cluster, test.options)) not in (None, former):
+                leader = await test.system.fetch_leader_node(cluster, test.options)
+                if leader not in (None, former):
                     return str(leader)
         await asyncio.sleep(_POLL_SECONDS)
 
@@ -65,8 +66,8 @@ async def measure_failover(test: Test, directory: Path) -> float:
         async with asyncio.timeout(_TIMEOUT_SECONDS):
             while not await has_settled(test.system, cluster, test.options):  # noqa: ASYNC110
                 await asyncio.sleep(_POLL_SECONDS)
-        with fast_loop.run_faster(test.options.speed):
-            async with asyncio.timeout(fast_loop.stretch(_TIMEOUT_SECONDS)):
+        with fast_loop.speed_up_running_loop(test.options.speed):
+            async with asyncio.timeout(fast_loop.convert_real_to_loop_seconds(_TIMEOUT_SECONDS)):
                 await asyncio.sleep(3)  # so that every node has exchanged heartbeats with the leader
                 leader = await await_leader(test, cluster)
                 began = time.monotonic()

@@ -48,7 +48,8 @@ def main() -> int:
             if analysis.valid != expected:
                 wrong[model] += 1
                 print(
-                    f"seed {seed}: {model} is {expected}: {analysis.verdict().summary} {events}", flush=True
+                    f"seed {seed}: {model} is {expected}: {analysis.to_verdict().summary} {events}",
+                    flush=True,
                 )
     print("| model | histories | invalid by definition | disagreements |\n|---|---|---|---|")
     for model in MODELS:

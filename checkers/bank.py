@@ -32,8 +32,8 @@ from typing import Any
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import (
     Number,
+    compute_max_rounding_error,
     is_number,
-    max_rounding_error,
     sum_exactly,
     to_exact_number,
     to_json_number,
@@ -157,7 +157,7 @@ class Bank:
                 f"read {describe.format_value_shortened(balances[empty])} as the balance of account {empty}",
             )
         if (found := sum_exactly(numbers)) != total:
-            off = abs(Fraction(found - total)) > max_rounding_error(numbers, additions)
+            off = abs(Fraction(found - total)) > compute_max_rounding_error(numbers, additions)
             what = f"read balances that sum to {to_json_number(found)}, not {to_json_number(total)}"
             return "Wrong total" if off else _ROUNDED, what
         if not self.negative_balances and (below := min(numbers, default=0)) < 0:

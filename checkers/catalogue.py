@@ -28,7 +28,15 @@ from typing import Any
 from splitbrain.checkers import Checker
 from splitbrain.checkers._common.initial_option import LISTS, REGISTERS, validate_initial_option
 
-__all__ = ["LISTS", "NAMES", "REGISTERS", "checker_named", "holding", "validate_initial_option"]
+__all__ = [
+    "LISTS",
+    "NAMES",
+    "REGISTERS",
+    "build_checker_by_name",
+    "checker_named",
+    "holding",
+    "validate_initial_option",
+]
 
 NAMES = (
     "list-append",
@@ -59,7 +67,7 @@ NAMES = (
 )
 
 
-def checker_named(name: str, elle_command: str | None = None, initial: Any = None) -> Checker | None:
+def build_checker_by_name(name: str, elle_command: str | None = None, initial: Any = None) -> Checker | None:
     """Return the checker for a name such as "bank" or "bank:100", or None if there is no such checker.
 
     `elle_command`, if given, is an external program that replaces the built-in checker of transactions.
@@ -73,7 +81,7 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
             from splitbrain.checkers.transactions import Transactions
 
             models = [
-                consistency.canonical_model_name(one)
+                consistency.canonicalize_model_name(one)
                 for one in (argument or "strict-serializable").split(",")
             ]
             return Transactions(kind, models, elle_command, initial=initial)
@@ -128,9 +136,11 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
 
             return Sessions(argument.split(",") if argument else SINGLE, initial=initial)
         case "servers":
-            from splitbrain.checkers.versions.servers import Servers
+            from splitbrain.checkers.versions.servers import ServerLocalReads
 
-            return Servers(one_sequence=_parse_flag_argument(argument, "one-sequence"), initial=initial)
+            return ServerLocalReads(
+                one_sequence=_parse_flag_argument(argument, "one-sequence"), initial=initial
+            )
         case "staleness":
             from splitbrain.checkers.versions.staleness import Staleness
 
@@ -176,9 +186,9 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
 
             return Discovery(_parse_numbers(argument, "SECONDS")[0])
         case "indexes":
-            from splitbrain.checkers.membership.indexes import Indexes
+            from splitbrain.checkers.membership.indexes import LookupIndexes
 
-            return Indexes(fresh=not _parse_flag_argument(argument, "stale"))
+            return LookupIndexes(fresh=not _parse_flag_argument(argument, "stale"))
         case "coordinates":
             from splitbrain.checkers.membership.coordinates import Coordinates
 
@@ -214,3 +224,4 @@ def _parse_numbers(argument: str, names: str) -> list[float]:
 
 # Earlier names.
 holding = validate_initial_option
+checker_named = build_checker_by_name

@@ -61,16 +61,16 @@ def confirm_in_any_order(
     order = order_treating_ties_as_concurrent(*events)
     if not len(order):
         return found, None
-    proven = judge(history.in_order(order))
+    proven = judge(history.copy_with_events_reordered(order))
     if proven.valid == found.valid:
         return proven, order
     order = order_by_time(*events, reverse_process_ties=True)
-    chance = judge(history.in_order(order))
+    chance = judge(history.copy_with_events_reordered(order))
     return (chance, order) if chance.valid in ("valid", "allowed") else (None, None)
 
 
 @dataclass(frozen=True, slots=True)
-class CoarseClocks:
+class TiedTimestampWrapper:
     """A wrapper of a checker, for histories whose clock is so coarse that events share a timestamp.
 
     The true order of such events is unknown, so a violation is reported only if it occurs in every order.
@@ -109,3 +109,4 @@ settled = confirm_in_any_order
 
 # Earlier names.
 Found = HasValidity
+CoarseClocks = TiedTimestampWrapper

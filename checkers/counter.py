@@ -32,8 +32,8 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import (
+    compute_max_rounding_error,
     is_number,
-    max_rounding_error,
     to_exact_number,
     to_json_number,
 )
@@ -114,7 +114,7 @@ class Counter:
             low, high = low + held, high + held
             outside: NDArray[np.bool_] = (seen < low) | (seen > high)
             numbers = [*(amounts[row] for row in added), *(results[row] for row in which)]
-            if outside.any() and (slack := max_rounding_error(numbers, len(numbers))):
+            if outside.any() and (slack := compute_max_rounding_error(numbers, len(numbers))):
                 proven = (seen < low - slack) | (seen > high + slack)
                 doubtful += int((outside & ~proven).sum())
                 outside = proven

@@ -41,7 +41,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.harness.history import FAIL, INFO, OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 
@@ -75,7 +75,7 @@ class Delivery:
         queues = [_QueueHistory(history, selected, self.order) for selected in np.split(rows, first)[1:]]
         counts: Counter[str] = Counter()
         for queue in queues:
-            counts.update(queue.counts)
+            counts.update(queue.summary_counts)
         evidence = [one for queue in queues for one in queue.collect_evidence(self.guarantee)]
         validities: list[Validity] = ["valid"]
         if evidence:
@@ -101,7 +101,7 @@ class Delivery:
             )
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
             details={
@@ -316,7 +316,7 @@ class _QueueHistory:
         return seconds
 
     @property
-    def counts(self) -> dict[str, int]:
+    def summary_counts(self) -> dict[str, int]:
         recovered = np.minimum(
             self.enqueue_counts - self.acknowledged_enqueue_counts,
             np.maximum(self.delivery_counts - self.acknowledged_enqueue_counts, 0),

@@ -54,7 +54,7 @@ _DURATION_SHARE_MIN = 0.9
 
 
 @dataclass(frozen=True, slots=True)
-class Faults:
+class FaultEffectiveness:
     """Checks that the requested faults took effect and that clients were served during them."""
 
     asked: Sequence[frozenset[str]] = ()
@@ -168,7 +168,11 @@ class Faults:
         The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
-        if not fault.effects.isolates_nodes or value.get("target") not in LEADER_TARGETS or "note" in value:
+        if (
+            not fault.kind_definition.isolates_nodes
+            or value.get("target") not in LEADER_TARGETS
+            or "note" in value
+        ):
             return frozenset()
         left = ClusterCondition(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
         groups = [group.intersection(self.servers) for group in left.find_connected_components(self.nodes)]
@@ -286,7 +290,7 @@ class Faults:
         The majority must have been fully connected, and must have received requests. Call this method only if
         no operation succeeded during the faults.
         """
-        others = [fault for fault in effective if not fault.effects.isolates_nodes]
+        others = [fault for fault in effective if not fault.kind_definition.isolates_nodes]
         for condition in list_cluster_conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
             if condition.is_fault_free or seconds < _DURATION_SHARE_MIN * self.seconds:
@@ -320,7 +324,8 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     if unwritten:
         why += (
             f" Nothing was ever written to the disk of {', '.join(sorted(unwritten))}, which is the folder "
-            "`data` of the node's home: have the adapter keep the store's files in `cluster.home(node)/data`."
+            "`data` of the node's home: have the adapter keep the store's files in "
+            "`cluster.get_home_directory(node)/data`."
         )
     if any("lacked" in value for value in values):
         why += (
@@ -421,3 +426,7 @@ class _OperationsByInvocationTime:
             ok_ns = ok_ns[np.isin(self._node[begin:end], codes)]
         in_time = ok_ns[ok_ns <= end_ns]
         return _OperationCounts(len(ok_ns), len(in_time), int(in_time.min()) if len(in_time) else None)
+
+
+# The names of earlier releases.
+Faults = FaultEffectiveness

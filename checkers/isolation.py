@@ -56,7 +56,7 @@ class Isolation:
 
     def check(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        promised = {consistency.canonical_model_name(name) for name in self.judge.consistency_models}
+        promised = {consistency.canonicalize_model_name(name) for name in self.judge.consistency_models}
         if found.valid != "valid" or STRICTEST in promised:
             return found
         judge = (
@@ -64,7 +64,7 @@ class Isolation:
         )
         strict = _check_model(judge, STRICTEST, history)
         stronger = {
-            name for name in consistency.MODELS if promised <= consistency.implied_models(name)
+            name for name in consistency.MODELS if promised <= consistency.find_implied_models(name)
         } - promised
         held, broken = [STRICTEST] if strict.valid == "valid" else [], _get_ruled_out_models(strict)
         if strict.valid == "invalid" and isinstance(judge, InProcessTransactions):
@@ -106,8 +106,8 @@ def _check_stronger_models(
     model held, or if it is in `broken`, the set of models already known to be violated.
     """
     held: list[str] = []
-    for name in sorted(models, key=lambda name: (-len(consistency.implied_models(name)), name)):
-        if name in broken or any(name in consistency.implied_models(other) for other in held):
+    for name in sorted(models, key=lambda name: (-len(consistency.find_implied_models(name)), name)):
+        if name in broken or any(name in consistency.find_implied_models(other) for other in held):
             continue
         verdict = _check_model(judge, name, history)
         broken = broken | _get_ruled_out_models(verdict)
@@ -118,7 +118,7 @@ def _check_stronger_models(
 
 def _select_weakest_models(names: set[str]) -> list[str]:
     """Return the models that imply no other model in `names`."""
-    return sorted(one for one in names if not (names - {one}) & consistency.implied_models(one))
+    return sorted(one for one in names if not (names - {one}) & consistency.find_implied_models(one))
 
 
 # Earlier names.

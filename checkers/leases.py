@@ -40,7 +40,7 @@ from splitbrain.checkers._common.calls import (
     add_location_to_errors,
     build_evidence_per_anomaly_kind,
 )
-from splitbrain.checkers._common.time_bounds import list_excuses
+from splitbrain.checkers._common.time_bounds import build_details_if_only_late
 from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
@@ -111,7 +111,9 @@ class Leases:
                 for one in _check_overdue_expiry(lease, reads[-1:], healed, _DOUBTFUL_NS)
             )
         anomalies.sort(key=lambda one: one.last_index)
-        skewed = next((begun.index for begun, _ in history.nemesis if begun.f == CLOCK.start), math.inf)
+        skewed = next(
+            (begun.index for begun, _ in history.nemesis if begun.f == CLOCK.start_operation_name), math.inf
+        )
         violations = [a for a in anomalies if a.kind not in (_EARLY, _OVERDUE) or a.last_index < skewed]
         evidence = build_evidence_per_anomaly_kind(violations or anomalies)
         renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
@@ -123,7 +125,7 @@ class Leases:
                 outcome="liveness" if {one.kind for one in violations} == {_OVERDUE} else "safety",
                 summary=evidence[0].summary + ("" if violations else " Clock faults allow that."),
                 evidence=evidence,
-                details={**details, **list_excuses(evidence, _TIMED_KINDS, ["speed"])},
+                details={**details, **build_details_if_only_late(evidence, _TIMED_KINDS, ["speed"])},
             )
         if not granted or not any(read.keys for read in reads):
             summary = "There is nothing to check: no read showed the key of a lease."

@@ -39,11 +39,11 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import FAIL, OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("lock-is-not-free",)
@@ -120,7 +120,7 @@ class Locks:
             summary = f"None of {holds} holds overlapped another."
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             outcome="liveness" if stuck else "safety",
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
@@ -132,7 +132,7 @@ class Locks:
                 "fencing": self.fencing,
                 "lease seconds": self.lease_seconds,
                 "places": self.places,
-                **list_excuses(evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_details_if_only_late(evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

@@ -78,7 +78,7 @@ class Replicas:
                     **details,
                     "keys that differ": differing,
                     "differences": value["differences"],
-                    **_list_excuses_for_lag(history, value),
+                    **_build_details_if_only_lagging(history, value),
                 },
             )
         if silent or not nodes:
@@ -100,7 +100,7 @@ class Replicas:
         )
 
 
-def _list_excuses_for_lag(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
+def _build_details_if_only_lagging(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return the entry for `Verdict.details` that names the problems which would explain the differences.
 
     A replica cannot catch up while its leader or its quorum is down, or while it is itself stuck.

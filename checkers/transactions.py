@@ -251,7 +251,7 @@ class InProcessTransactions:
 
         options = analysis.Options(tuple(self.consistency_models), ANOMALIES, initial=self.initial)
         try:
-            return analysis.analyse(from_history(history), self.workload, options).verdict()
+            return analysis.analyse(from_history(history), self.workload, options).to_verdict()
         except NotTransactions as error:
             return _build_unknown_verdict(f"Not judged: {error}.")
 
@@ -264,7 +264,7 @@ def _translate_file_locations(text: str, file: Path, history: History) -> str:
     """Replace the temporary file's name and line numbers in `text` by those of the history's source."""
 
     def translate_location(found: re.Match[str]) -> str:
-        return f"{found[1].replace(str(file), history.source)}{history.line(int(found[2]) - 1)}"
+        return f"{found[1].replace(str(file), history.source)}{history.get_line_number(int(found[2]) - 1)}"
 
     return re.sub(rf"({re.escape(str(file))}:|on line )(\d+)", translate_location, text)
 

@@ -29,7 +29,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 
@@ -83,7 +83,7 @@ class UniqueIds:
             )
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence,
             details={

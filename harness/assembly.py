@@ -75,7 +75,9 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
     )
     timing = nemesis.FaultTiming(
-        record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
+        record.time_limit,
+        system.get_fault_duration_seconds(options),
+        chosen.long_fault_seconds(system, options),
     )
     timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
     if record.world == "sim":  # Simulated time is cheap, so each seed draws its own fault timing.
@@ -257,8 +259,8 @@ def collect_declared_properties(test: Test, world: World) -> AdapterAndWorldProp
     system, options = test.system, test.options
     return AdapterAndWorldPropertiesRecord(
         promise=test.promise,
-        recovery_bound=system.recovery_bound(options),
-        fault_seconds=system.fault_seconds(options),
+        recovery_bound=system.get_max_recovery_seconds(options),
+        fault_seconds=system.get_fault_duration_seconds(options),
         membership=system.membership_bounds(options),
         replicated=isinstance(system, Replicated),
         capabilities=sorted(world.capabilities | _get_adapter_capabilities(system, options)),
@@ -325,7 +327,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the
     run.
     """
-    from splitbrain.checkers.faults import Faults
+    from splitbrain.checkers.faults import FaultEffectiveness
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.checkers.unpromised import restrict_checker_to_promise
@@ -333,15 +335,15 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     from splitbrain.harness.systems import Replicated
     from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT
 
-    faults = Faults(
+    faults = FaultEffectiveness(
         asked=test.nemesis.asked,
         servers=test.nodes[: test.options.servers],
         nodes=test.nodes,
         datacenters={
-            test.options.datacenter(one.nodes[0]): one.nodes
+            test.options.get_datacenter_of(one.nodes[0]): one.nodes
             for one in (test.options.split_by_datacenter() if test.options.datacenters > 1 else ())
         },
-        seconds=test.system.fault_seconds(test.options),
+        seconds=test.system.get_fault_duration_seconds(test.options),
         time_limit=test.time_limit,
         safety_only=test.nemesis.safety_only,
     )

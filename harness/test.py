@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
-from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
+from splitbrain._compat.renamed import KeepsOldNames, accept_old_client_names, accept_old_names
 from splitbrain.harness.faults.kinds import NETWORK
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, Source
@@ -126,7 +126,7 @@ class Workload(Protocol, metaclass=KeepsOldNames):
                 return Operation("read", key="x")
 
             async def open(self, test, cluster, node):
-                return RegisterClient(await test.kv(cluster, node, "read"))
+                return RegisterClient(await test.open_system_client(cluster, node, "read"))
 
             def checkers(self, test):
                 return [NonNegative()]
@@ -182,7 +182,7 @@ class Workload(Protocol, metaclass=KeepsOldNames):
         """
         ...
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         """Return the minimum number of seconds for which clients keep running after the last fault is healed.
 
         This lets checkers observe the recovery. With the default, 0, clients stop once every node has
@@ -259,7 +259,7 @@ class Environment:
         If several faults end at the same time, the node is only started once.
         """
         async with self._starting.setdefault(node, asyncio.Lock()):
-            if self.cluster.running(node):
+            if self.cluster.is_process_running(node):
                 return
             if isinstance(self.cluster, ClusterOfExistingNodes):
                 await self.cluster.start_again(node)
@@ -379,7 +379,7 @@ class Test:
     The harness builds it from the command line, and passes it to the workload's methods:
 
         async def open(self, test, cluster, node):
-            return RegisterClient(await test.kv(cluster, node, "read", "write"))
+            return RegisterClient(await test.open_system_client(cluster, node, "read", "write"))
     """
 
     __test__: ClassVar[bool] = False  # keeps pytest from collecting this class
@@ -419,7 +419,7 @@ class Test:
         """The number of threads for the final operations: at least one per node."""
         return max(self.concurrency, len(self.nodes))
 
-    async def kv(self, cluster: Cluster, node: str, *methods: str) -> Any:
+    async def open_system_client(self, cluster: Cluster, node: str, *methods: str) -> Any:
         """Open the adapter's client for a node. Raises SetupError if the client lacks one of `methods`.
 
         On an adopted cluster, the client keeps its keys under a prefix that is unique to the run.
@@ -434,6 +434,7 @@ class Test:
 
     def require_methods(self, client: Any, *methods: str) -> None:
         """Raise SetupError unless the client has each of `methods` as a coroutine function."""
+        accept_old_client_names(client)
         client_type = type(client)
         for name in methods:
             method = getattr(client, name, None)
@@ -446,7 +447,7 @@ class Test:
             if not inspect.iscoroutinefunction(method):
                 raise SetupError(
                     f"`{name}` of {client_type.__name__} is not `async def`: create a blocking client "
-                    "with `await cluster.client(...)`"
+                    "with `await cluster.create_client_in_network(...)`"
                 )
 
     def demand(self, client: Any, *methods: str) -> None:
@@ -482,7 +483,7 @@ class Test:
         )
         return world.get_traffic_shaper_name() if shaped and isinstance(world, TrafficShapingWorld) else None
 
-    def random(self, purpose: str) -> Random:
+    def make_random_generator(self, purpose: str) -> Random:
         """Return a random number generator derived from the seed. Each `purpose` gets an independent
         stream."""
         return Random(f"{self.seed}/{purpose}")
@@ -495,6 +496,8 @@ class Test:
     shaped_by = get_traffic_shaper_name
     fresh = requires_fresh_reads
     node = get_node_of_thread
+    kv = open_system_client
+    random = make_random_generator
 
 
 # The names of earlier releases.

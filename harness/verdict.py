@@ -29,7 +29,7 @@ SAFETY_ONLY_FROM = "only safety from"
 _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid": 3}
 
 
-def worst(validities: Iterable[Validity]) -> Validity:
+def pick_most_severe_validity(validities: Iterable[Validity]) -> Validity:
     """Return the most severe of the checkers' results in `validities`, or `valid` if there are none."""
     return max(validities, key=_RANK.__getitem__, default="valid")
 
@@ -114,3 +114,7 @@ class Violation(msgspec.Struct, kw_only=True, frozen=True):
     summary: str
     """One sentence that explains the anomaly. The offline checker provides the full evidence."""
     key: int | str | None = None
+
+
+# The names of earlier releases.
+worst = pick_most_severe_validity

@@ -46,7 +46,7 @@ A fault certainly lasts from the completion of its `start-` to the invocation of
 the main phase (`Package.final_generator`) undo whatever is left, and the last of them is the final heal.
 """
 
-from splitbrain.nemesis.catalogue import list_unsurvivable_fault_factories, registry
+from splitbrain.nemesis.catalogue import list_nemesis_factories, list_unsurvivable_fault_factories
 from splitbrain.nemesis.composition import (
     NONE,
     ComposedNemesis,
@@ -68,6 +68,6 @@ __all__ = (
     "build_seeded_package",
     "compose",
     "describe_missing_capabilities",
+    "list_nemesis_factories",
     "list_unsurvivable_fault_factories",
-    "registry",
 )

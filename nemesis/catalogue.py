@@ -20,7 +20,7 @@ from splitbrain.nemesis.syscall import build_syscall_error_package, build_syscal
 from splitbrain.nemesis.upgrade import build_upgrade_package
 
 
-def registry() -> Mapping[str, Factory]:
+def list_nemesis_factories() -> Mapping[str, Factory]:
     """Return the factory of each nemesis by name, in the order in which the faults are healed."""
     return {
         "partition": build_partition_package,

@@ -83,7 +83,7 @@ class ClockNemesis:
         return found
 
 
-def _draw_skew(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
+def _draw_skew(random: Random, kind: str | None, capabilities: frozenset[str]) -> Skew:
     match kind:
         case "jump":
             return Skew(random.choice(OFFSETS))
@@ -92,7 +92,9 @@ def _draw_skew(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
         case "strobe":
             return Skew(strobe=random.choice(OFFSETS), period=random.choice(PERIODS))
     offset, rate = random.choice(OFFSETS), round(random.uniform(*RATES), 3)
-    return Skew(offset if "clock offset" in able else 0.0, rate=rate if "clock rate" in able else 1.0)
+    return Skew(
+        offset if "clock offset" in capabilities else 0.0, rate=rate if "clock rate" in capabilities else 1.0
+    )
 
 
 def _convert_skew_to_dict(skew: Skew) -> dict[str, float]:
@@ -101,11 +103,13 @@ def _convert_skew_to_dict(skew: Skew) -> dict[str, float]:
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 
-def build_clock_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_clock_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for clock faults."""
-    kinds = [kind for kind, capability in KINDS.items() if capability in able]
+    kinds = [kind for kind, capability in KINDS.items() if capability in capabilities]
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
-    if "clock rate" in able and not KINDS.keys() & set(timing.targets):
+    if "clock rate" in capabilities and not KINDS.keys() & set(timing.targets):
         specifications = _TARGETS
     readings = [
         Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(timing.time_limit))
@@ -113,9 +117,9 @@ def build_clock_package(nodes: int, timing: FaultTiming, random: Random, able: f
     schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)
     return Package(
         name="clock",
-        capabilities=frozenset() if kinds or "clock rate" in able else frozenset({"clock offset"}),
+        capabilities=frozenset() if kinds or "clock rate" in capabilities else frozenset({"clock offset"}),
         nemesis=ClockNemesis(),
-        generator=gen.any_of(schedule, readings) if "clock reading" in able else schedule,
+        generator=gen.any_of(schedule, readings) if "clock reading" in capabilities else schedule,
         final_generator=Operation("stop-clock"),
         marks=(FaultChartStyle("clock", frozenset({"start-clock"}), frozenset({"stop-clock"}), "#386cb0"),),
     )

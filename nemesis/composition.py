@@ -25,7 +25,7 @@ RUN_CAPABILITIES = {
 
 
 def build_seeded_package(
-    name: str, factory: Factory, nodes: int, timing: FaultTiming, seed: int, able: frozenset[str]
+    name: str, factory: Factory, nodes: int, timing: FaultTiming, seed: int, capabilities: frozenset[str]
 ) -> Package:
     """Call `factory` to build the package of the nemesis `name`, with a random schedule that depends on
     `seed`.
@@ -33,7 +33,7 @@ def build_seeded_package(
     Raises UnknownTarget if `timing` names a target that the nemesis does not have.
     """
     return build_package_with_fallback_schedules(
-        lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
+        lambda own, random: factory(nodes, own, random, capabilities), timing, f"{seed}/nemesis/{name}"
     )
 
 

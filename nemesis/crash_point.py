@@ -63,7 +63,7 @@ class CrashPointNemesis:
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:
-            if environment.cluster.running(node):
+            if environment.cluster.is_process_running(node):
                 await self._set_crash_point(environment, node, plan)
         if plan["record"] != "any":
             await self._kill_leader(environment, plan)
@@ -71,7 +71,7 @@ class CrashPointNemesis:
 
     async def _kill_leader(self, environment: Environment, plan: Mapping[str, Any]) -> None:
         leader = plan.get("leader")
-        if leader is not None and environment.cluster.running(leader):
+        if leader is not None and environment.cluster.is_process_running(leader):
             await environment.cluster.kill(leader)
             self._schedule_restart(environment, leader, plan["absence"], plan)
 
@@ -98,12 +98,12 @@ class CrashPointNemesis:
             if plan.get("heirless") and node != plan.get("leader"):
                 for one in await _find_nodes_that_may_hold_lost_record(environment, plan):
                     await cluster.kill(one)
-            if cluster.running(node) or node in environment.taken:
+            if cluster.is_process_running(node) or node in environment.taken:
                 return
             self._restarts[task] = True
             await environment.start(node)
             # The process may have exited at once, which the world reports.
-            if plan["again"] and node in plan["nodes"] and cluster.running(node):
+            if plan["again"] and node in plan["nodes"] and cluster.is_process_running(node):
                 await self._set_crash_point(environment, node, plan)
             if plan.get("target") == VOTERS and plan["leader"] not in environment.taken:
                 await environment.start(plan["leader"])  # otherwise no majority could elect a leader
@@ -158,15 +158,15 @@ async def _find_nodes_that_may_hold_lost_record(
     return [node for node in home.nodes[: home.servers] if node not in away]
 
 
-async def _draw_crash_plan(environment: Environment, given: Any) -> dict[str, Any]:
+async def _draw_crash_plan(environment: Environment, requested: Any) -> dict[str, Any]:
     """Choose at random the details of a crash-point fault, such as its nodes and restart delays.
 
-    `given` is [target, step, record], such as ["all", "written", "vote"]. The result is a dict with these
-    three and the chosen details. In a replay, `given` is already such a dict, and nothing is chosen.
+    `requested` is [target, step, record], such as ["all", "written", "vote"]. The result is a dict with these
+    three and the chosen details. In a replay, `requested` is already such a dict, and nothing is chosen.
     """
-    if isinstance(given, Mapping):
-        return dict(given)
-    target, step, record = given
+    if isinstance(requested, Mapping):
+        return dict(requested)
+    target, step, record = requested
     environment = targets.pin_datacenter(environment)
     special = target in (VOTERS, WRITERS)
     nodes, note = await targets.choose_nodes(environment, "all" if special else target)
@@ -197,12 +197,12 @@ async def _draw_crash_plan(environment: Environment, given: Any) -> dict[str, An
 
 
 def build_crash_point_package(
-    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for crash points: power cuts at one step of writing a record.
 
-    Each fault draws a step from `STEPS`. If `able` has the capability "crash point", it also draws a type of
-    record from `RECORDS`. Otherwise any fsync triggers it.
+    Each fault draws a step from `STEPS`. If `capabilities` has the capability "crash point", it also draws a
+    type of record from `RECORDS`. Otherwise any fsync triggers it.
     """
     specifications = [
         [target, step, record]
@@ -217,7 +217,7 @@ def build_crash_point_package(
         for target in ("all", "majority")
     ]
     trap = "crash point"
-    if trap not in able:
+    if trap not in capabilities:
         trap = "flush trap"
         specifications = [
             [target, step, "any"] for step in STEPS for target in ("majority", "all", "one", VOTERS, WRITERS)

@@ -105,7 +105,9 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
     if kind in KINDS:  # otherwise checkers would take it for the built-in fault
         kind = f"own-{kind}"
 
-    def build_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+    def build_package(
+        nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+    ) -> Package:
         return Package(
             name=kind,
             capabilities=own.needs,

@@ -46,13 +46,13 @@ class DiskNemesis:
         cluster = environment.cluster
         if operation.f == "stop-disk":
             for node in self._affected:  # damage to the log stays
-                await cluster.set_disk(node, "ordinary")
+                await cluster.set_disk_condition(node, "ordinary")
             hit = (self._affected | self._damaged) - environment.taken
             ended = []
             for node in cluster.nodes:
                 if node in hit & self._damaged:
                     await cluster.kill(node)
-                if node in hit and not cluster.running(node):
+                if node in hit and not cluster.is_process_running(node):
                     ended.append(node)
             self._affected.clear()
             self._damaged.clear()
@@ -72,7 +72,7 @@ class DiskNemesis:
             note |= await targets.describe_nodes_without_disk_writes(environment, nodes)
             self._affected.update(nodes)
             for node in nodes:
-                await cluster.set_disk(node, condition)
+                await cluster.set_disk_condition(node, condition)
         return {"target": targets.get_target_name(target), "nodes": nodes, "condition": condition, **note}
 
     def _limit_damage_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
@@ -93,7 +93,7 @@ class DiskNemesis:
 
 
 def build_broken_disk_package(
-    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for disks that fill up, fail, become read-only or corrupt data.
 
@@ -101,7 +101,9 @@ def build_broken_disk_package(
     majority or all nodes, because it destroys no data.
     """
     conditions = [one for one in CONDITIONS if one in timing.targets] or CONDITIONS
-    possible = [condition for condition in conditions if f"{condition} disk" in able] or conditions[:1]
+    possible = [condition for condition in conditions if f"{condition} disk" in capabilities] or conditions[
+        :1
+    ]
     specifications = [
         [target, condition]
         for condition in possible
@@ -110,7 +112,7 @@ def build_broken_disk_package(
         )
     ]
     return replace(
-        build_slow_disk_package(nodes, replace(timing, targets=()), random, able),
+        build_slow_disk_package(nodes, replace(timing, targets=()), random, capabilities),
         name="broken-disk",
         capabilities=frozenset(f"{condition} disk" for condition in possible),
         wants=frozenset(f"{condition} disk" for condition in conditions),
@@ -118,7 +120,9 @@ def build_broken_disk_package(
     )
 
 
-def build_slow_disk_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_slow_disk_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for slow or stalled disks."""
     condition, victims = "slow", ["one", "majority", "all"]
     if STALLED in timing.targets:

@@ -41,7 +41,9 @@ async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = 
     """Start `nodes`, or by default all dead nodes, and return their names. Raises InjectionError if one fails
     to start."""
     if nodes is None:
-        nodes = [node for node in environment.cluster.nodes if not environment.cluster.running(node)]
+        nodes = [
+            node for node in environment.cluster.nodes if not environment.cluster.is_process_running(node)
+        ]
     try:
         await asyncio.gather(*map(environment.start, nodes))
     except SetupError as error:
@@ -49,20 +51,22 @@ async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = 
     return nodes
 
 
-def build_kill_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_kill_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for kills."""
     return Package(
         name="kill",
         capabilities=frozenset({"kill"}),
         nemesis=KillNemesis(),
-        generator=schedule_kills("kill", nodes, timing, random, able),
+        generator=schedule_kills("kill", nodes, timing, random, capabilities),
         final_generator=Operation("stop-kill"),
         marks=(FaultChartStyle("kill", frozenset({"start-kill"}), frozenset({"stop-kill"}), "#7f4fbf"),),
     )
 
 
 def schedule_kills(
-    name: str, nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+    name: str, nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> list[Operation]:
     """Return the schedule of start and stop operations for a fault that takes nodes down and restarts them,
     such as "kill" or "power"."""
@@ -70,12 +74,12 @@ def schedule_kills(
         return schedule_fault_sequence(name, nodes, timing, random)
     if timing.short_reigns:
         return schedule_faults_on_new_leaders(name, timing, random, starts_again=True)
-    return schedule_faults(name, list_targets_for_kill_or_pause(nodes, able), timing, random)
+    return schedule_faults(name, list_targets_for_kill_or_pause(nodes, capabilities), timing, random)
 
 
-def list_targets_for_kill_or_pause(nodes: int, able: frozenset[str]) -> list[str]:
+def list_targets_for_kill_or_pause(nodes: int, capabilities: frozenset[str]) -> list[str]:
     """Return the targets, such as "leader" and "minority", that a kill or pause can have in this cluster."""
-    several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
+    several = [targets.DATACENTER] if SEVERAL_DATACENTERS in capabilities else []
     return [*targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS), *several]
 
 

@@ -104,10 +104,10 @@ async def _run_maintenance(
 
 
 def build_maintenance_package(
-    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
-    works = sorted(one.removeprefix(OPERATION) for one in able if one.startswith(OPERATION))
+    works = sorted(one.removeprefix(OPERATION) for one in capabilities if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
     return Package(
         name="maintenance",

@@ -99,13 +99,13 @@ class MembershipNemesis:
             return nodes
         cluster = environment.cluster
         if change not in OF_SERVERS:
-            return (nodes or [node for node in cluster.nodes if cluster.running(node)])[:1]
+            return (nodes or [node for node in cluster.nodes if cluster.is_process_running(node)])[:1]
         home = (
             environment.options.restrict_to_datacenter_of(nodes[0])
             if nodes
             else targets.choose_datacenter(environment)
         )
-        running = [node for node in home.nodes[: home.servers] if cluster.running(node)]
+        running = [node for node in home.nodes[: home.servers] if cluster.is_process_running(node)]
         nodes = [node for node in nodes if node in running] or running
         if change not in OF_TWO:
             return nodes[:1]
@@ -161,7 +161,7 @@ class MembershipNemesis:
         await environment.cluster.stop(node)
 
     async def _start_node(self, environment: Environment, node: str) -> None:
-        if not environment.cluster.running(node):
+        if not environment.cluster.is_process_running(node):
             await environment.start(node)
         self._stopped.remove(node)
 
@@ -199,11 +199,11 @@ def _convert_errors_to_injection_error(what: str) -> Iterator[None]:
 
 
 def build_membership_package(
-    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for membership changes."""
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"], ["one", "hand-over"]]
-    if "identity" in able:
+    if "identity" in capabilities:
         specifications += [["one", "rename"], ["one", "move"]]
         if timing.alone:
             specifications.append(["leader", "clone"])

@@ -249,12 +249,12 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
         others = [
             node
             for node in targets.list_target_servers(environment)
-            if cluster.running(node) and node != before
+            if cluster.is_process_running(node) and node != before
         ]
         heir = environment.random.choice(others) if isinstance(system, Reconfigurable) and others else None
         note["deposed"] = {"leader": before, "heir": heir, "after": round(loop.time() - began, 9)}
         no_fault = {"nodes": [], "moment": ELECTION, "waited": note["deposed"]["after"], **note}
-        environment.plans.append((began, KILL.start, no_fault))
+        environment.plans.append((began, KILL.start_operation_name, no_fault))
         await _depose_leader(environment, before, heir)
     while True:
         if await targets.fetch_current_leader(environment) not in (None, before):
@@ -275,13 +275,14 @@ async def _replay_election(environment: Environment, recorded: Mapping[str, Any]
     await await_idle()
 
 
-async def _depose_leader(environment: Environment, leader: str, heir: str | None) -> None:
-    """Cause an election: hand the leadership to `heir` if possible, or else kill and restart `leader`."""
+async def _depose_leader(environment: Environment, leader: str, successor: str | None) -> None:
+    """Cause an election: hand the leadership to `successor` if possible, or else kill and restart
+    `leader`."""
     system, cluster = environment.system, environment.cluster
-    if isinstance(system, Reconfigurable) and heir is not None:
+    if isinstance(system, Reconfigurable) and successor is not None:
         try:
             if await system.try_leadership_transfer(
-                cluster, environment.options.restrict_to_datacenter_of(leader), heir
+                cluster, environment.options.restrict_to_datacenter_of(leader), successor
             ):
                 return
         except (Refused, Indeterminate, OSError):
@@ -300,7 +301,7 @@ class _LogFollower:
     creation."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._paths = {node: cluster.log(node) for node in cluster.nodes}
+        self._paths = {node: cluster.get_log_path(node) for node in cluster.nodes}
         self._read = {node: _get_file_size(path) for node, path in self._paths.items()}
 
     async def await_line(self, text: str) -> str:

@@ -105,13 +105,13 @@ class NetworkNemesis:
         return {**operation.value, "links": links, **note}
 
     async def _reset_connections(self, environment: Environment, links: Sequence[Link]) -> None:
-        self._resets += await environment.cluster.reset(links)
+        self._resets += await environment.cluster.reset_tcp_connections(links)
 
-    def _repeat_in_background(self, seconds: float, do: Callable[[], Awaitable[None]]) -> None:
+    def _repeat_in_background(self, seconds: float, action: Callable[[], Awaitable[None]]) -> None:
         async def repeat_forever() -> None:
             while True:
                 await asyncio.sleep(seconds)
-                await do()
+                await action()
 
         self._repeating.append(asyncio.get_running_loop().create_task(repeat_forever()))
 
@@ -181,7 +181,9 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
     return [(sender, receiver) for sender, receiver in specification], {}
 
 
-def build_network_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_network_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for network faults.
 
     If `timing.short_reigns` is set, other nemeses depose each leader soon after its election. The only
@@ -193,14 +195,16 @@ def build_network_package(nodes: int, timing: FaultTiming, random: Random, able:
         {"links": "half", "lost": 0.3, "late": 0.2, "delay_ms_max": 300.0},
         {"links": "one", "lost": 0.5, "twice": 0.1, "late": 0.2},
         SLOW_LINKS,
-        *([SLOW_WAN] if SEVERAL_DATACENTERS in able else []),
+        *([SLOW_WAN] if SEVERAL_DATACENTERS in capabilities else []),
     ]
     kinds = [{"target": name, **specification} for name, specification in KINDS.items()]
     kinds += [_parse_network_fault_spec(name) for name in timing.targets if "=" in name]
     # The simulator draws only the mixtures, so that its seeds keep their meaning.
-    everything = [*mixtures, *(kinds if timing.targets or "jitter" in able else [])]
+    everything = [*mixtures, *(kinds if timing.targets or "jitter" in capabilities else [])]
     offered = select_targets(everything, timing.targets)
-    possible = [kept for specification in offered if (kept := _keep_supported_effects(specification, able))]
+    possible = [
+        kept for specification in offered if (kept := _keep_supported_effects(specification, capabilities))
+    ]
     return Package(
         name="network",
         capabilities=frozenset()
@@ -210,7 +214,7 @@ def build_network_package(nodes: int, timing: FaultTiming, random: Random, able:
         ),
         nemesis=NetworkNemesis(),
         generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
-        if timing.short_reigns and "delay" in able
+        if timing.short_reigns and "delay" in capabilities
         else schedule_faults("network", possible or offered, replace(timing, targets=()), random),
         final_generator=Operation("stop-network"),
         marks=(
@@ -220,20 +224,20 @@ def build_network_package(nodes: int, timing: FaultTiming, random: Random, able:
 
 
 def _keep_supported_effects(
-    specification: Mapping[str, Any], able: frozenset[str]
+    specification: Mapping[str, Any], capabilities: frozenset[str]
 ) -> Mapping[str, Any] | None:
     """Remove from a network fault's specification the effects, such as packet loss, that cannot be injected.
 
-    `able` has the available capabilities. Return the reduced specification, or None if no effect remains. A
-    specification with a `target` field is never reduced: if any of its effects is unsupported, the result is
-    None.
+    `capabilities` has the available capabilities. Return the reduced specification, or None if no effect
+    remains. A specification with a `target` field is never reduced: if any of its effects is unsupported, the
+    result is None.
     """
     if "target" in specification:
-        return specification if values.find_required_capabilities(specification) <= able else None
+        return specification if values.find_required_capabilities(specification) <= capabilities else None
     kept = {
         name: value
         for name, value in specification.items()
-        if values.find_required_capabilities({"links": "all", name: value}) <= able
+        if values.find_required_capabilities({"links": "all", name: value}) <= capabilities
     }
     return kept if len(kept) > 1 else None
 

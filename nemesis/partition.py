@@ -48,7 +48,7 @@ leader.
 _REIGN_SECONDS = 2.5
 """The minimum length of each half of a succession: an election and some writes."""
 _REIGN = 5 / 8
-"""The same minimum, as a share of `System.fault_seconds`."""
+"""The same minimum, as a share of `System.get_fault_duration_seconds`."""
 
 
 class PartitionNemesis:
@@ -149,7 +149,9 @@ async def _draw_grudge(
     return grudges.complete_grudge(sides), note
 
 
-def build_partition_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_partition_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for network partitions, with every kind of partition that is possible
     with this many nodes."""
     nodes = max(nodes, 2)  # a single node has no links, which the caller reports
@@ -157,7 +159,7 @@ def build_partition_package(nodes: int, timing: FaultTiming, random: Random, abl
         target
         for target in TARGETS
         if nodes >= _LEAST_NODES.get(target, 2)
-        and (SEVERAL_DATACENTERS in able or not target.startswith(targets.DATACENTER))
+        and (SEVERAL_DATACENTERS in capabilities or not target.startswith(targets.DATACENTER))
     ]
     always = next(one for one in (targets.DATACENTER, SUCCESSION, "leader") if one in possible)
     reign = max(_REIGN_SECONDS, _REIGN * timing.fault_seconds)
@@ -183,20 +185,20 @@ def build_partition_package(nodes: int, timing: FaultTiming, random: Random, abl
     )
 
 
-def _add_partitions_of_next_leader(schedule: Sequence[Operation], reign: float) -> list[Operation]:
+def _add_partitions_of_next_leader(schedule: Sequence[Operation], leader_seconds: float) -> list[Operation]:
     """Return the schedule with a second partition added halfway through each fault whose target is
     `succession`.
 
-    The first partition isolates the leader, and the second isolates its successor. `reign` is the number of
-    seconds that each of the two needs, so a fault that is shorter than twice `reign` gets no second
-    partition.
+    The first partition isolates the leader, and the second isolates its successor. `leader_seconds` is the
+    number of seconds that each of the two needs, so a fault that is shorter than twice `leader_seconds` gets
+    no second partition.
     """
     found: list[Operation] = []
     for start, stop in zip(schedule[::2], schedule[1::2], strict=True):
         assert start.time is not None
         assert stop.time is not None
         found.append(start)
-        if start.value == SUCCESSION and stop.time - start.time >= nanoseconds(2 * reign):
+        if start.value == SUCCESSION and stop.time - start.time >= nanoseconds(2 * leader_seconds):
             found.append(Operation("start-partition", SUCCESSOR, time=(start.time + stop.time) // 2))
         found.append(stop)
     return found

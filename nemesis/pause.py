@@ -29,8 +29,8 @@ HELD = "held-"
 HELD_TARGETS = (HELD + LEADER, HELD + "one")
 
 _UNANSWERED_SHARES = (0.02, 0.15, 0.15)
-"""The upper bounds of the time from a hold to its pause, in units of `System.fault_seconds`. The node and its
-peers repeat their requests meanwhile, which leaves duplicates among the held messages."""
+"""The upper bounds of the time from a hold to its pause, in units of `System.get_fault_duration_seconds`. The
+node and its peers repeat their requests meanwhile, which leaves duplicates among the held messages."""
 _HEAD_START_SECONDS = (0.005, 0.05)
 """The range of the time in which a resumed node runs on its old state, before the first held message."""
 
@@ -58,14 +58,18 @@ class PauseNemesis:
                 links = [(sender, node) for node in nodes for sender in cluster.nodes if sender != node]
                 await self._hold.start(environment, links)
                 share = environment.random.uniform(0, environment.random.choice(_UNANSWERED_SHARES))
-                await asyncio.sleep(share * environment.system.fault_seconds(environment.options))
-                nodes, note = [*filter(cluster.running, nodes)], {**note, "held": True}
+                await asyncio.sleep(
+                    share * environment.system.get_fault_duration_seconds(environment.options)
+                )
+                nodes, note = [*filter(cluster.is_process_running, nodes)], {**note, "held": True}
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
-            nodes = [*filter(cluster.running, nodes)]  # a pause ends a held system call, which may kill
+            nodes = [
+                *filter(cluster.is_process_running, nodes)
+            ]  # a pause ends a held system call, which may kill
             return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
         # A node that was killed meanwhile is restarted by the nemesis that killed it.
-        nodes = [node for node in cluster.nodes if node in self._paused and cluster.running(node)]
+        nodes = [node for node in cluster.nodes if node in self._paused and cluster.is_process_running(node)]
         await asyncio.gather(*(cluster.resume(node) for node in nodes))
         self._paused.clear()
         if self._hold.links:
@@ -93,10 +97,15 @@ def _parse_target(value: Any) -> tuple[Any, bool]:
     return (value.removeprefix(HELD), True) if value in HELD_TARGETS else (value, False)
 
 
-def build_pause_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_pause_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for pauses."""
     # Holds are drawn only on request, so that seeds keep their meaning in every world.
-    offered = [*list_targets_for_kill_or_pause(nodes, able), *(HELD_TARGETS if timing.targets else ())]
+    offered = [
+        *list_targets_for_kill_or_pause(nodes, capabilities),
+        *(HELD_TARGETS if timing.targets else ()),
+    ]
     is_holding = not set(timing.targets).isdisjoint(HELD_TARGETS)
     return Package(
         name="pause",

@@ -31,13 +31,15 @@ class PowerCutNemesis:
         return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
 
 
-def build_power_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_power_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for power cuts."""
     return Package(
         name="power",
         capabilities=frozenset({"power"}),
         nemesis=PowerCutNemesis(),
-        generator=schedule_kills("power", nodes, timing, random, able),
+        generator=schedule_kills("power", nodes, timing, random, capabilities),
         final_generator=Operation("stop-power"),
         marks=(
             FaultChartStyle("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),

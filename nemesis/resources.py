@@ -58,7 +58,7 @@ class ResourceLimitNemesis:
         if operation.f.startswith("start-"):
             nodes, note = await targets.choose_nodes(environment, operation.value)
             for node in nodes:
-                self._hit.setdefault(node, cluster.log(node).stat().st_size)
+                self._hit.setdefault(node, cluster.get_log_path(node).stat().st_size)
             await asyncio.gather(*(cluster.apply_resource_limits(node, self._limits) for node in nodes))
             if self._limits.descriptors is not None:
                 closed = await asyncio.gather(*(_is_refusing_connections(cluster, node) for node in nodes))
@@ -69,13 +69,13 @@ class ResourceLimitNemesis:
         await asyncio.gather(*(cluster.apply_resource_limits(node, NO_LIMITS) for node in hit))
         # A killed node is restarted by the nemesis that killed it.
         ends = {exit_.node: exit_ for exit_ in cluster.exits}
-        ended = [node for node in hit if not cluster.running(node) and not ends[node].expected]
+        ended = [node for node in hit if not cluster.is_process_running(node) and not ends[node].expected]
         known = {*ended, *self._closed}
         self._closed.clear()
         lacked = [
             node
             for node in hit
-            if node in known or _has_logged_resource_shortage(cluster.log(node), hit[node])
+            if node in known or _has_logged_resource_shortage(cluster.get_log_path(node), hit[node])
         ]
         fields = {"lacked": lacked} if self._limits.processor == 1.0 else {}
         return {"nodes": await restart_nodes(environment, ended), **fields}
@@ -84,7 +84,9 @@ class ResourceLimitNemesis:
 async def _is_refusing_connections(cluster: Cluster, node: str) -> bool:
     """Return whether the node fails to accept connections. Return False if the probe cannot run."""
     try:
-        done = await cluster.run(node, [*cluster.python(node), "-S", "-c", inspect.getsource(accept_probe)])
+        done = await cluster.run(
+            node, [*cluster.get_python_command(node), "-S", "-c", inspect.getsource(accept_probe)]
+        )
     except (SetupError, TimeoutError):
         return False
     return bool(done.stdout)
@@ -101,7 +103,9 @@ def _has_logged_resource_shortage(log: Path, since: int) -> bool:
 def _make_package_factory(name: str) -> Factory:
     limits, colour = KINDS[name]
 
-    def build_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+    def build_package(
+        nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+    ) -> Package:
         return Package(
             name=name,
             capabilities=limits.required_capabilities,

@@ -2,10 +2,10 @@
 
 After a short lead-in, the run is divided into turns. Each turn has a fault and then a quiet period, of about
 5 to 10 seconds each. A run has at least two turns. If there is time, a fault outlasts an election
-(`System.fault_seconds`), because clients are not served, and nothing is tested, until there is a new leader.
-A workload may ask for every second fault to be long. The others are then brief, including the last one, so
-that the system also has to undo a reaction that it has only begun. The leader is always among the targets,
-and no target repeats before all have been used.
+(`System.get_fault_duration_seconds`), because clients are not served, and nothing is tested, until there is a
+new leader. A workload may ask for every second fault to be long. The others are then brief, including the
+last one, so that the system also has to undo a reaction that it has only begun. The leader is always among
+the targets, and no target repeats before all have been used.
 
 If two faults at once would leave no majority, the kinds of fault alternate, provided that each gets a turn.
 Operators' actions, and faults that spare the majority, come at any time.

@@ -10,7 +10,7 @@ from splitbrain.harness.faults.kinds import STALLED_DISK, get_fault_kind
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
-from splitbrain.nemesis.catalogue import list_unsurvivable_fault_factories, registry
+from splitbrain.nemesis.catalogue import list_nemesis_factories, list_unsurvivable_fault_factories
 from splitbrain.nemesis.composition import (
     NONE,
     RUN_CAPABILITIES,
@@ -51,7 +51,7 @@ def build_package(
     """
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
-    known = {**registry(), **list_unsurvivable_fault_factories()}
+    known = {**list_nemesis_factories(), **list_unsurvivable_fault_factories()}
     wanted = [name.strip() for name in names.split(",") if name.strip()]
     if wanted == ["none"]:
         return NONE
@@ -60,7 +60,7 @@ def build_package(
     everything = wanted == ["all"]
     if len(wanted) > 1 and (alone := {"none", "all", "swarm"}.intersection(wanted)):
         raise NemesisError(f"{names}: {' and '.join(sorted(alone))} cannot be joined with others")
-    asked = [name for name in registry() if name not in RUN_CAPABILITIES.keys() - capabilities]
+    asked = [name for name in list_nemesis_factories() if name not in RUN_CAPABILITIES.keys() - capabilities]
     targets = dict.fromkeys(asked, ()) if everything else _parse_targets(names, wanted, known)
     if {"disk", "broken-disk"} <= set(targets):
         raise NemesisError("disk and broken-disk are the same disks: name one of them")
@@ -72,7 +72,7 @@ def build_package(
     together = nodes >= _ENOUGH_NODES or not timing.fault_seconds
     factories = _list_factories_in_heal_order(targets, known, from_record)
 
-    def can_cost_majority(name: str) -> bool:
+    def can_break_majority(name: str) -> bool:
         kind = STALLED_DISK if STALLED in targets[name] else get_fault_kind(name)
         return not (kind.spares_majority or kind.operator_action)
 
@@ -80,7 +80,7 @@ def build_package(
         name
         for name, factory in factories.items()
         if not together
-        and can_cost_majority(name)
+        and can_break_majority(name)
         and factory(nodes, timing, Random(0), capabilities).capabilities <= capabilities
     ]
     for name, factory in factories.items():

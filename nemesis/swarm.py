@@ -13,7 +13,7 @@ from random import Random
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
-from splitbrain.nemesis.catalogue import registry
+from splitbrain.nemesis.catalogue import list_nemesis_factories
 from splitbrain.nemesis.composition import build_seeded_package, compose, describe_missing_capabilities
 from splitbrain.nemesis.disk import build_broken_disk_package
 from splitbrain.nemesis.factory import NemesisError
@@ -46,9 +46,9 @@ def build_swarm_package(
     random = Random(f"{seed}/swarm")
     lacking = {
         name: factory(nodes, timing, Random(0), capabilities).capabilities - capabilities
-        for name, factory in registry().items()
+        for name, factory in list_nemesis_factories().items()
     }
-    factories = {name: factory for name, factory in registry().items() if not lacking[name]}
+    factories = {name: factory for name, factory in list_nemesis_factories().items() if not lacking[name]}
     if not factories:
         raise NemesisError(
             f"swarm: {describe_missing_capabilities(frozenset().union(*lacking.values()), forbidden)}"

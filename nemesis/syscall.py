@@ -71,7 +71,7 @@ class SyscallNemesis:
 
     def __init__(self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float) -> None:
         """Draw among `calls`. Before a fault in its catch-up, a node is down for `catch_up_seconds`."""
-        self.fs = frozenset({kind.start, kind.stop})
+        self.fs = frozenset({kind.start_operation_name, kind.stop_operation_name})
         self._kind = kind
         self._calls = calls
         self._catch_up_seconds = catch_up_seconds
@@ -93,7 +93,7 @@ class SyscallNemesis:
         cluster = environment.cluster
         if not isinstance(cluster, SyscallFaultCluster):
             raise make_unsupported_error(cluster, *(CAPABILITY_BY_CALL[call] for call in self._calls))
-        if operation.f == self._kind.stop:
+        if operation.f == self._kind.stop_operation_name:
             return await self._stop_faults(environment, cluster)
         if not self._is_subscribed:
             self._is_subscribed = True
@@ -229,7 +229,7 @@ class SyscallNemesis:
         down = [
             node
             for node in environment.cluster.nodes
-            if node in own and not environment.cluster.running(node)
+            if node in own and not environment.cluster.is_process_running(node)
         ]
         return {
             "nodes": await restart_nodes(environment, down),
@@ -245,13 +245,15 @@ def _describe_plan(plan: SyscallValue) -> str:
     return f"{plan.action} at {plan.call} {plan.ordinal} of {file}{restart}"
 
 
-def build_syscall_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_syscall_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for holds and kills at system calls."""
     return _build_package(SYSCALL, ACTIONS, nodes, timing, random)
 
 
 def build_syscall_error_package(
-    nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for system calls that fail. A node may exit, but must lose no data."""
     return _build_package(SYSCALL_ERROR, ERROR_ACTIONS, nodes, timing, random)
@@ -267,14 +269,14 @@ def _build_package(
         if name not in known:
             raise UnknownTarget(f"no target {name!r}; there are {', '.join(known)}")
 
-    def select(possible: Sequence[Any], default: Sequence[Any] = ()) -> Sequence[Any]:
+    def select_requested_targets(possible: Sequence[Any], default: Sequence[Any] = ()) -> Sequence[Any]:
         return [one for one in possible if one in timing.targets] or default or possible
 
-    calls = select([*CAPABILITY_BY_CALL])
+    calls = select_requested_targets([*CAPABILITY_BY_CALL])
     choices = product(
-        select(victims, ("leader", "one", "one", "all")),
-        select(actions),
-        select(PHASES, (RUNNING, RUNNING, RUNNING, RECOVERY)),
+        select_requested_targets(victims, ("leader", "one", "one", "all")),
+        select_requested_targets(actions),
+        select_requested_targets(PHASES, (RUNNING, RUNNING, RUNNING, RECOVERY)),
     )
     specifications = [list(choice) for choice in choices]
     schedule = schedule_faults(kind.name, specifications, replace(timing, targets=()), random)
@@ -289,8 +291,15 @@ def _build_package(
         capabilities=frozenset({"kill", *(CAPABILITY_BY_CALL[call] for call in calls)}),
         nemesis=SyscallNemesis(kind, calls, catch_up_seconds=round(shortest_ns / 2e9, 3)),
         generator=schedule,
-        final_generator=Operation(kind.stop),
-        marks=(FaultChartStyle(kind.name, frozenset({kind.start}), frozenset({kind.stop}), "#8c510a"),),
+        final_generator=Operation(kind.stop_operation_name),
+        marks=(
+            FaultChartStyle(
+                kind.name,
+                frozenset({kind.start_operation_name}),
+                frozenset({kind.stop_operation_name}),
+                "#8c510a",
+            ),
+        ),
     )
 
 
@@ -303,6 +312,8 @@ def _split_into_short_faults(
         count = max(1, (end_ns - begin_ns) // nanoseconds(_SHORT_FAULT_SECONDS))
         length_ns = (end_ns - begin_ns) // count
         for start_ns in (begin_ns + number * length_ns for number in range(count)):
-            schedule.append(Operation(kind.start, random.choice(specifications), time=start_ns))
-            schedule.append(Operation(kind.stop, time=start_ns + length_ns))
+            schedule.append(
+                Operation(kind.start_operation_name, random.choice(specifications), time=start_ns)
+            )
+            schedule.append(Operation(kind.stop_operation_name, time=start_ns + length_ns))
     return schedule

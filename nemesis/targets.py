@@ -84,7 +84,7 @@ def choose_one_node(environment: Environment) -> str:
     """Choose the node for a network fault whose target is `one`. A running node is preferred."""
     cluster, random = environment.cluster, environment.random
     node = environment.one or random.choice(cluster.nodes)
-    running = [other for other in cluster.nodes if cluster.running(other)]
+    running = [other for other in cluster.nodes if cluster.is_process_running(other)]
     return node if node in running or not running else random.choice(running)
 
 
@@ -107,8 +107,8 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     """Wait for a leader and return it. If none is known in time, return a random server and a note for the
     history."""
     cluster = environment.cluster
-    # An adapter without `leader` never names one, so waiting would only shorten the fault.
-    named = getattr(type(environment.system), "leader", None) is not System.leader
+    # An adapter without `fetch_leader_node` never names one, so waiting would only shorten the fault.
+    named = getattr(type(environment.system), "fetch_leader_node", None) is not System.fetch_leader_node
     try:
         async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS if named else 0):
             while True:
@@ -118,13 +118,13 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
                 if node is not None:
                     nodes = ", ".join(cluster.nodes)
                     raise InjectionError(
-                        f"the system's `leader` returned {node!r}, not None or one of {nodes}"
+                        f"the system's `fetch_leader_node` returned {node!r}, not None or one of {nodes}"
                     )
                 await asyncio.sleep(_LEADER_POLL)
     except TimeoutError:
         pass
     possible = list_target_servers(environment)
-    running = [node for node in possible if cluster.running(node)]
+    running = [node for node in possible if cluster.is_process_running(node)]
     why = "no leader was known" if named else "the adapter names no leader"
     return environment.random.choice(running or possible), {"note": f"{why}; another node was taken"}
 
@@ -157,7 +157,7 @@ async def describe_nodes_without_disk_writes(
 
     Return {} if all have written. A fault cannot make such a node lose data, because it has none.
     """
-    found = [node for node in nodes if not await environment.cluster.has_written(node)]
+    found = [node for node in nodes if not await environment.cluster.has_written_to_disk(node)]
     return {"unwritten": found} if found else {}
 
 
@@ -207,7 +207,7 @@ async def choose_nodes(
         chosen = list(cluster.nodes)
     else:
         raise ValueError(f"no such target: {target!r}; there are {', '.join(PROCESS_TARGETS)}, {DATACENTER}")
-    running = [node for node in cluster.nodes if cluster.running(node)]
+    running = [node for node in cluster.nodes if cluster.is_process_running(node)]
     hit = [node for node in running if node in chosen]
     if not running and not isinstance(target, Mapping):
         return [], {"note": "no node was running", ALL_DOWN: True}

@@ -64,13 +64,13 @@ class UpgradeNemesis:
         Once a wait has failed, restart the remaining nodes without waiting.
         """
         cluster, system = environment.cluster, environment.system
-        timeout = min(_READY_TIMEOUT_SECONDS, system.recovery_bound(environment.options))
+        timeout = min(_READY_TIMEOUT_SECONDS, system.get_max_recovery_seconds(environment.options))
         for node in nodes:
             environment.changed[node] = options
             await cluster.resume(node)  # a paused process does not handle the signal to stop
             await cluster.stop(node)
             try:
-                if not cluster.running(node):
+                if not cluster.is_process_running(node):
                     await environment.start(node)
             except SetupError as error:
                 raise InjectionError(
@@ -83,7 +83,9 @@ class UpgradeNemesis:
                 timeout = 0.0
 
 
-def build_upgrade_package(nodes: int, timing: FaultTiming, random: Random, able: frozenset[str]) -> Package:
+def build_upgrade_package(
+    nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
     """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
     that two versions run side by side."""
     possible = targets.filter_targets_by_cluster_size(nodes, "all", "minority", "one")

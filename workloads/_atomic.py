@@ -1,8 +1,8 @@
 """One interface to the three kinds of transactional client.
 
-An `Interactive` client keeps a transaction open while it reads and writes. A `Transactional` client reads a
-snapshot, and then writes if none of the keys has changed. A `OneShotTransactions` client sends the whole
-transaction in one request.
+An `InteractiveTransactions` client keeps a transaction open while it reads and writes. A `Transactional`
+client reads a snapshot, and then writes if none of the keys has changed. A `OneShotTransactions` client sends
+the whole transaction in one request.
 
 With the first two, only the commit or the conditional write has an effect. An error before that step is
 therefore a definite failure, even if the outcome of the failed request itself is unknown.
@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from splitbrain.harness.systems.clients import (
     Disconnected,
     Indeterminate,
-    Interactive,
+    InteractiveTransactions,
     OneShotTransactions,
     Refused,
     Transactional,
@@ -55,8 +55,8 @@ class AtomicClient(Protocol):
 async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> AtomicClient:
     """Open a client of the node, and wrap it in the matching `AtomicClient` adapter. Raises SetupError if the
     client does not support transactions."""
-    client = await test.kv(cluster, node)
-    if hasattr(client, "perform"):
+    client = await test.open_system_client(cluster, node)
+    if hasattr(client, "execute_one_shot_transaction"):
         return OneShotAtomicClient(client)
     if hasattr(client, "begin"):
         test.require_methods(client, "begin", "read", "write", "commit", "rollback")
@@ -77,7 +77,10 @@ class OneShotAtomicClient:
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
         return {
-            key: value for _, key, value in await self._client.perform([["r", key, None] for key in keys])
+            key: value
+            for _, key, value in await self._client.execute_one_shot_transaction(
+                [["r", key, None] for key in keys]
+            )
         }
 
     async def read_modify_write(self, keys: Sequence[str], change: Change) -> None:
@@ -88,7 +91,7 @@ class InteractiveAtomicClient:
     """The `AtomicClient` adapter for a client with interactive transactions (begin, read, write, commit)."""
 
     def __init__(self, client: Any) -> None:
-        self._client: Interactive = client
+        self._client: InteractiveTransactions = client
         self.close = client.close
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
@@ -118,7 +121,7 @@ class InteractiveAtomicClient:
         return done
 
     @asynccontextmanager
-    async def _open_transaction(self) -> AsyncIterator[Interactive]:
+    async def _open_transaction(self) -> AsyncIterator[InteractiveTransactions]:
         try:
             await self._client.begin()
             yield self._client

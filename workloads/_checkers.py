@@ -11,4 +11,4 @@ from splitbrain.harness.test import Checker, Test
 def build_common_checkers(test: Test) -> tuple[Checker, ...]:
     """Return the checkers that most workloads share: availability after the last fault, operation counts and
     latency."""
-    return Availability(test.system.recovery_bound(test.options)), Stats(), Performance()
+    return Availability(test.system.get_max_recovery_seconds(test.options)), Stats(), Performance()

@@ -45,7 +45,7 @@ class Append(Workload):
     def make_probe_operation(self) -> Operation:
         return PROBE
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to read what was written during the last fault.
         return 2.0
 

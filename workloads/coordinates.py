@@ -36,7 +36,7 @@ class CoordinatesWorkload(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("coordinates")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return SETTLED + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -52,7 +52,9 @@ class CoordinatesWorkload(Workload):
             for (one, other), shape in test.options.compute_wan_latencies().items()
             if one == origin and other in servers
         }
-        return CoordinatesClient(await test.kv(cluster, node, "distances"), origin, away)
+        return CoordinatesClient(
+            await test.open_system_client(cluster, node, "estimate_round_trip_seconds"), origin, away
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Coordinates(MEDIAN, settle=SETTLED), Stats(), Performance()
@@ -72,7 +74,7 @@ class CoordinatesClient:
         self._away = away
 
     async def invoke(self, operation: Operation) -> Any:
-        believed = await self._kv.distances(self._node, [*self._away])
+        believed = await self._kv.estimate_round_trip_seconds(self._node, [*self._away])
         return {
             other: {"estimate": seconds, "measured": self._away[other]}
             for other, seconds in zip(self._away, believed, strict=True)

@@ -42,7 +42,7 @@ class Counter(Workload):
         return Operation("read", None, KEY)
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return CounterClient(await test.kv(cluster, node, "add", "count"))
+        return CounterClient(await test.open_system_client(cluster, node, "add", "read_counter_value"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model, staleness = (test.promise.model, test.promise.staleness) if test.promise else (None, None)
@@ -69,5 +69,5 @@ class CounterClient:
                 await self._client.add(key, operation.value)
                 return operation.value
             case "read":
-                return await self._client.count(key)
+                return await self._client.read_counter_value(key)
         raise ValueError(f"no such operation on a counter: {operation.f}")

@@ -26,11 +26,11 @@ class CollectionWorkload(Workload):
     """A name in `checkers.linearizability.models`."""
     models = frozenset({"linearizable"})
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return CollectionClient(await test.kv(cluster, node, "apply"))
+        return CollectionClient(await test.open_system_client(cluster, node, "apply_to_collection"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Linearizable(self.model), *build_common_checkers(test)
@@ -110,13 +110,13 @@ def _generate_fill_and_drain_rounds(key: str, put: str, take: str) -> Iterator[O
 
 
 class CollectionClient:
-    """The client of the collection workloads. It passes each operation to the `apply` method of the system's
-    client."""
+    """The client of the collection workloads. It passes each operation to the `apply_to_collection` method of
+    the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Collections = client
         self.close = client.close
 
     async def invoke(self, operation: Operation) -> Any:
-        result = await self._client.apply(str(operation.key), operation.f, operation.value)
+        result = await self._client.apply_to_collection(str(operation.key), operation.f, operation.value)
         return operation.value if operation.f in ("push", "insert") else result

@@ -32,7 +32,7 @@ class Echo(Workload):
         return Operation("echo", "probe")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return EchoClient(await test.kv(cluster, node, "echo"))
+        return EchoClient(await test.open_system_client(cluster, node, "echo"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return EchoChecker(), *build_common_checkers(test)

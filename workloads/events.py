@@ -37,12 +37,14 @@ class Events(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("events")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough for all nodes to rejoin, for a new event to spread, and for clients to read it.
         return _get_recovery_bound_seconds(test) + _get_dissemination_bound(test)[0] + 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return EventsClient(await test.kv(cluster, node, "fire", "events"))
+        return EventsClient(
+            await test.open_system_client(cluster, node, "fire_event", "list_received_events")
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Rumours(
@@ -59,10 +61,10 @@ class EventsClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "fire":
-                await self._kv.fire(operation.value)
+                await self._kv.fire_event(operation.value)
                 return operation.value
             case "events":
-                return await self._kv.events()
+                return await self._kv.list_received_events()
         raise ValueError(f"no such operation on events: {operation.f}")
 
     async def close(self) -> None:
@@ -70,7 +72,7 @@ class EventsClient:
 
 
 def _get_recovery_bound_seconds(test: Test) -> float:
-    return test.system.recovery_bound(test.options)
+    return test.system.get_max_recovery_seconds(test.options)
 
 
 def _get_dissemination_bound(test: Test) -> tuple[float, str]:

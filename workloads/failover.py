@@ -41,7 +41,7 @@ class FailoverWorkload(Workload):
 
     def generator(self, test: Test) -> Source:
         owners = dict(_choose_registration_thread_per_datacenter(test))
-        lost = test.random("failover").choice(sorted(owners))
+        lost = test.make_random_generator("failover").choice(sorted(owners))
         back_ns = nanoseconds(test.time_limit + BACK_SECONDS)
         changes = [
             gen.on_threads(
@@ -61,21 +61,23 @@ class FailoverWorkload(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("nearest", key="probe")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return BACK_SECONDS + get_discovery_bound_seconds(test) + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return FailoverClient(await test.kv(cluster, node, "register", "deregister", "nearest"))
+        return FailoverClient(
+            await test.open_system_client(cluster, node, "register", "deregister", "find_nearest_instances")
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         datacenters = {
-            test.options.datacenter(one.nodes[0]): Datacenter(one.nodes, one.servers)
+            test.options.get_datacenter_of(one.nodes[0]): Datacenter(one.nodes, one.servers)
             for one in test.options.split_by_datacenter()
         }
         return (
             Failover(
                 get_discovery_bound_seconds(test),
-                get_discovery_bound_seconds(test) + test.system.recovery_bound(test.options),
+                get_discovery_bound_seconds(test) + test.system.get_max_recovery_seconds(test.options),
                 datacenters,
             ),
             *build_common_checkers(test),
@@ -88,7 +90,7 @@ class FailoverClient(ServicesClient):
 
     async def invoke(self, operation: Operation) -> Any:
         if operation.f == "nearest":
-            return await self._kv.nearest(str(operation.key))
+            return await self._kv.find_nearest_instances(str(operation.key))
         return await super().invoke(operation)
 
 
@@ -103,7 +105,7 @@ def _choose_registration_thread_per_datacenter(test: Test) -> Iterator[tuple[str
         ]
         if not threads:
             raise SetupError(f"--concurrency={test.concurrency}: there must be a client for each node")
-        yield test.options.datacenter(one.nodes[-1]), threads[0]
+        yield test.options.get_datacenter_of(one.nodes[-1]), threads[0]
 
 
 def _build_service_registration_generator(datacenter: str, at_ns: int = 0) -> Generator:

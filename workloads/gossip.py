@@ -37,7 +37,7 @@ class Gossip(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("members")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # The convergence bound, plus a second to observe the result.
         return _require_membership_bounds(test).converge + 1.0
 

@@ -30,12 +30,12 @@ class UniqueIdsWorkload(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("generate", None, KEY)
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to see duplicates of the IDs that were generated during the last fault.
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return IdClient(await test.kv(cluster, node, "generate"))
+        return IdClient(await test.open_system_client(cluster, node, "generate_unique_id"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return UniqueIds(), *build_common_checkers(test)
@@ -51,4 +51,4 @@ class IdClient:
     async def invoke(self, operation: Operation) -> Any:
         if operation.f != "generate":
             raise ValueError(f"no such operation on identifiers: {operation.f}")
-        return await self._client.generate(str(operation.key))
+        return await self._client.generate_unique_id(str(operation.key))

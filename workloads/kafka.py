@@ -36,7 +36,7 @@ class Kafka(Workload):
     name = "kafka"
 
     def generator(self, test: Test) -> Source:
-        return _generate_operations(test.random("kafka"))
+        return _generate_operations(test.make_random_generator("kafka"))
 
     def final_generator(self, test: Test) -> Source:
         drains = (gen.until_ok(gen.repeat(Operation("drain", key=key))) for key in KEYS)
@@ -46,7 +46,11 @@ class Kafka(Workload):
         return Operation("poll", key=KEYS[0])
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return KafkaClient(await test.kv(cluster, node, "send", "poll", "commit_offset", "committed_offset"))
+        return KafkaClient(
+            await test.open_system_client(
+                cluster, node, "send", "poll", "commit_offset", "fetch_committed_offset"
+            )
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Offsets(), *build_common_checkers(test)
@@ -91,7 +95,7 @@ class KafkaClient:
                 await self._client.commit_offset(key, self._polled[key])
                 return self._polled[key]
             case "resume":
-                committed = await self._client.committed_offset(key)
+                committed = await self._client.fetch_committed_offset(key)
                 self._next[key] = max(committed or 0, 0)
                 return committed
         raise ValueError(f"no such operation on a log: {operation.f}")

@@ -46,12 +46,14 @@ class Leader(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("observe", key="probe")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to see a silent leader replaced.
         return FREE_SECONDS + 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return LeaderClient(await test.kv(cluster, node, "lead", "resign", "leader"))
+        return LeaderClient(
+            await test.open_system_client(cluster, node, "claim_leadership", "resign", "read_leader_term")
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
@@ -95,9 +97,9 @@ class LeaderClient:
         name = str(operation.key)
         match operation.f:
             case "acquire":
-                return await self._kv.lead(name, LEASE_SECONDS)
+                return await self._kv.claim_leadership(name, LEASE_SECONDS)
             case "observe":
-                return await self._kv.leader(name)
+                return await self._kv.read_leader_term(name)
             case "release":
                 await self._kv.resign(name)
                 return None

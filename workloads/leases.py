@@ -61,10 +61,12 @@ class Leases(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         methods = "grant_lease", "put_leased", "renew_lease", "revoke_lease", "scan"
-        return LeasesClient(await test.kv(cluster, node, *methods))
+        return LeasesClient(await test.open_system_client(cluster, node, *methods))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return LeasesChecker(grace=test.system.recovery_bound(test.options)), *build_common_checkers(test)
+        return LeasesChecker(
+            grace=test.system.get_max_recovery_seconds(test.options)
+        ), *build_common_checkers(test)
 
 
 class LeasesClient:

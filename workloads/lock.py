@@ -60,7 +60,7 @@ class Lock(Workload):
         ]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to see that the locks of silent clients are released.
         return FREE_SECONDS + 2.0
 
@@ -68,7 +68,9 @@ class Lock(Workload):
         return Operation("read", key="probe")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return LockClient(await test.kv(cluster, node, "acquire", "use", "release", "read"))
+        return LockClient(
+            await test.open_system_client(cluster, node, "acquire", "write_under_lock", "release", "read")
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Locks(fencing=True, free_seconds=FREE_SECONDS), *build_common_checkers(test)
@@ -106,7 +108,7 @@ class LockClient:
             case "acquire":
                 return await self._kv.acquire(key)
             case "use":
-                await self._kv.use(key, operation.value)
+                await self._kv.write_under_lock(key, operation.value)
                 return operation.value
             case "release":
                 try:

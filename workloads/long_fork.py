@@ -40,7 +40,7 @@ class LongFork(Workload):
     def make_probe_operation(self) -> Operation:
         return PROBE
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

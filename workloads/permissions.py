@@ -53,7 +53,7 @@ class Permissions(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("ping")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return 1.5  # the accesses after the last restart are the final check
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -63,7 +63,9 @@ class Permissions(Workload):
                 "run it on nodes that splitbrain starts"
             )
         methods = "enable_access_control", "add_user", "remove_user", "add_role", "remove_role"
-        client = await test.kv(cluster, node, *methods, "assign_role", "set_permission", "try_access", "read")
+        client = await test.open_system_client(
+            cluster, node, *methods, "assign_role", "set_permission", "try_access", "read"
+        )
         return PermissionsClient(client)
 
     def checkers(self, test: Test) -> Sequence[Checker]:

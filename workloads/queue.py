@@ -54,7 +54,7 @@ class Queue(Workload):
         return Operation("dequeue", key="probe")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return QueueClient(await test.kv(cluster, node, "enqueue", "dequeue"))
+        return QueueClient(await test.open_system_client(cluster, node, "enqueue", "dequeue"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "at-least-once"

@@ -56,12 +56,12 @@ class Register(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to read what was written during the last fault.
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return RegisterClient(await test.kv(cluster, node, "read", "write"))
+        return RegisterClient(await test.open_system_client(cluster, node, "read", "write"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options

@@ -25,7 +25,7 @@ from splitbrain.checkers.versions.revisions import Revisions as RevisionsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems.clients import NOT_SENT, Ranges, Refused, Revisioned
+from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -79,7 +79,7 @@ class Revisions(Workload):
     models = SINGLE_KEYS | {f"{model},dense" for model in SINGLE_KEYS}
 
     def generator(self, test: Test) -> Source:
-        random = test.random("revisions")
+        random = test.make_random_generator("revisions")
         return RevisionGenerator(
             (WatcherState(),) * test.concurrency,
             mixes=tuple(_draw_operation_mix(random) for _ in range(int(test.time_limit / EPOCH_SECONDS) + 1)),
@@ -102,8 +102,15 @@ class Revisions(Workload):
                 "the workload revisions compacts the whole store, which would discard the history of your "
                 "own keys: run it on nodes that splitbrain starts"
             )
-        methods = "change", "read_at", "compact", "subscribe", "request_progress", "notifications"
-        return RevisionsClient(await test.kv(cluster, node, *methods))
+        methods = (
+            "write_at_new_revision",
+            "read_at",
+            "compact",
+            "subscribe",
+            "request_progress",
+            "receive_notifications",
+        )
+        return RevisionsClient(await test.open_system_client(cluster, node, *methods))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "linearizable"
@@ -116,7 +123,7 @@ class RevisionsClient:
 
     def __init__(self, client: Any) -> None:
         self._client: Revisioned = client
-        self._ranges: Ranges | None = client if hasattr(client, "read_page") else None
+        self._ranges: RangeOperations | None = client if hasattr(client, "read_page") else None
         self._is_watching = False
         self.close = client.close
 
@@ -127,7 +134,7 @@ class RevisionsClient:
                 if operation.key is not None and self._ranges is not None:
                     revision, changed = await self._ranges.delete_prefix(key)
                 else:
-                    revision, changed = await self._client.change(value)
+                    revision, changed = await self._client.write_at_new_revision(value)
                 return {"revision": revision, "changed": list(changed)}
             case "read":
                 return await self._read_prefix(key, value)
@@ -163,7 +170,7 @@ class RevisionsClient:
         if asks_progress:
             await self._client.request_progress()
         await asyncio.sleep(pause)
-        notifications = list(await self._client.notifications(WAIT_SECONDS))
+        notifications = list(await self._client.receive_notifications(WAIT_SECONDS))
         self._is_watching = not any("oldest" in one for one in notifications)
         if not notifications:
             raise Refused(NOTHING_ARRIVED)

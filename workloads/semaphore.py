@@ -37,12 +37,16 @@ class Semaphore(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough for the last sessions to end, and for others to enter.
         return 3 * LEASE_SECONDS
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return SemaphoreClient(await test.kv(cluster, node, "enter", "leave", "read"))
+        return SemaphoreClient(
+            await test.open_system_client(
+                cluster, node, "acquire_semaphore_slot", "release_semaphore_slot", "read"
+            )
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *build_common_checkers(test)
@@ -58,9 +62,9 @@ class SemaphoreClient:
         name = str(operation.key)
         match operation.f:
             case "acquire":
-                await self._kv.enter(name, PLACES, LEASE_SECONDS)
+                await self._kv.acquire_semaphore_slot(name, PLACES, LEASE_SECONDS)
             case "release":
-                await self._kv.leave(name)
+                await self._kv.release_semaphore_slot(name)
             case "read":
                 return await self._kv.read(name)
             case _:

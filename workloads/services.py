@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.membership.discovery import Discovery
-from splitbrain.checkers.membership.indexes import Indexes
+from splitbrain.checkers.membership.indexes import LookupIndexes
 from splitbrain.checkers.unpromised import Hoped
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
@@ -69,17 +69,21 @@ class Services(Workload):
     def get_blocking_seconds(self, operation: Operation) -> float:
         return float(operation.value["wait"]) if operation.f == "discover" and operation.value else 0.0
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return LAST_NS / 1e9 + get_discovery_bound_seconds(test) + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return ServicesClient(await test.kv(cluster, node, "register", "deregister", "discover"))
+        return ServicesClient(
+            await test.open_system_client(cluster, node, "register", "deregister", "discover")
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         fresh = has_fresh_reads(test)
-        indexes: Checker = Indexes(fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False)
+        indexes: Checker = LookupIndexes(
+            fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False
+        )
         if test.promise is not None and test.promise.model == "eventual":  # its indexes have no order
-            indexes = Hoped(Indexes(required=False))
+            indexes = Hoped(LookupIndexes(required=False))
         return (
             Discovery(
                 get_discovery_bound_seconds(test),

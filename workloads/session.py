@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.versions.servers import Servers
+from splitbrain.checkers.versions.servers import ServerLocalReads
 from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness import generator as gen
@@ -56,15 +56,15 @@ class Session(Workload):
     def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Long enough to read what was written during the last fault.
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return SessionClient(await test.kv(cluster, node, "read", "write"))
+        return SessionClient(await test.open_system_client(cluster, node, "read", "write"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        servers = Servers(test.nodes[: test.options.servers], one_sequence=True)
+        servers = ServerLocalReads(test.nodes[: test.options.servers], one_sequence=True)
         return (
             *([servers] if has_monotonic_server_reads(test) else []),
             Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),

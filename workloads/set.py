@@ -41,7 +41,7 @@ class Set(Workload):
         return Operation("read")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return SetClient(await test.kv(cluster, node, "write", "scan"))
+        return SetClient(await test.open_system_client(cluster, node, "write", "scan"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         converges = test.promise.staleness if test.promise else None

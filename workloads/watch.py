@@ -47,15 +47,15 @@ class Watch(Workload):
     def get_blocking_seconds(self, operation: Operation) -> float:
         return float(operation.value["wait"]) if operation.f == "watch" else 0.0
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         # Delays are checked again once the cluster has had time to recover. Allow a few waits after that.
-        return test.system.recovery_bound(test.options) + 2 * WAIT
+        return test.system.get_max_recovery_seconds(test.options) + 2 * WAIT
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return WatchClient(await test.kv(cluster, node, "watch", "write"))
+        return WatchClient(await test.open_system_client(cluster, node, "watch", "write"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        bound = test.system.recovery_bound(test.options)
+        bound = test.system.get_max_recovery_seconds(test.options)
         return (
             WatchChecker(
                 WAKE, bound, fresh=has_fresh_reads(test), nodes=list_servers_with_monotonic_reads(test)

@@ -40,10 +40,10 @@ _FAULTS = [
     ["start-partition", {"cut": [["n1", "n2"]]}],
     ["start-network", {"links": [["n1", "n2"]], "delay_ms": 5, "flap_seconds": 1}],
     ["start-network", {"links": "all", "reset_seconds": 1}],
-    *([kind.start, {"nodes": ["n1"]}] for kind in KINDS.values()),
-    [KINDS["clock"].start, {"clocks": {"n1": {"offset": 1}}}],
-    [KINDS["disk"].start, {"nodes": ["n1"], "condition": "rotten"}],
-    [KINDS["membership"].start, {"nodes": ["n1"], "change": "replace"}],
+    *([kind.start_operation_name, {"nodes": ["n1"]}] for kind in KINDS.values()),
+    [KINDS["clock"].start_operation_name, {"clocks": {"n1": {"offset": 1}}}],
+    [KINDS["disk"].start_operation_name, {"nodes": ["n1"], "condition": "rotten"}],
+    [KINDS["membership"].start_operation_name, {"nodes": ["n1"], "change": "replace"}],
 ]
 _SCENARIO = {
     "workload": "append",

@@ -81,5 +81,5 @@ def add_location_to_errors(history: History, invocation: Op) -> Iterator[None]:
     try:
         yield
     except (ValueError, msgspec.ValidationError) as error:
-        place = f"{history.source}:{history.line(invocation.index)}"
+        place = f"{history.source}:{history.get_line_number(invocation.index)}"
         raise ValueError(f"{place}: this {invocation.f} cannot be checked: {error}") from error

@@ -35,7 +35,7 @@ def sum_exactly(values: Collection[float]) -> Number:
     )
 
 
-def max_rounding_error(values: Collection[float], addition_count: int) -> Number:
+def compute_max_rounding_error(values: Collection[float], addition_count: int) -> Number:
     """Return the maximum rounding error after `addition_count` floating-point additions, or 0 if all values
     are integers."""
     if float not in set(map(type, values)):

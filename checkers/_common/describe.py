@@ -208,7 +208,7 @@ def describe_malformed_set_read(history: History, event: int) -> str:
     value = history.ops[event].value
     if value is None or isinstance(value, list | tuple):
         return ""
-    where = f"{history.source}:{history.line(event)}"
+    where = f"{history.source}:{history.get_line_number(event)}"
     return (
         f"Not judged: {where}: a set is read as the list of its elements, "
         f"not as {format_value_shortened(value)}."

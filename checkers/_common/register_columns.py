@@ -174,7 +174,7 @@ def _encode_values(
     counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | ((kind == CAS) & keep_failed_cas))
     events = np.where(kind == READ, operations.complete, operations.invoke)[counts]
     compares = kind[counts] == CAS
-    olds: list[Any] = history.values_at(events)
+    olds: list[Any] = history.list_event_values(events)
     news: list[Any] = []
     for i in np.flatnonzero(compares).tolist():
         pair = olds[i]

@@ -17,7 +17,7 @@ NEEDS_QUORUM = (*NEEDS_RUNNING_NODES, "recovery")
 """The kinds of problem that excuse a late result if the system must serve to produce it."""
 
 
-def list_excuses(
+def build_details_if_only_late(
     evidence: Sequence[Evidence], timed_kinds: Collection[str], problems: Sequence[str]
 ) -> dict[str, list[str]]:
     """Return the entry for `Verdict.details` which says that any of `problems` excuses the violations.

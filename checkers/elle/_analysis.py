@@ -63,22 +63,22 @@ class Analysis:
     details: dict[str, Any] = field(default_factory=dict)
 
     @property
-    def broken(self) -> list[str]:
+    def forbidden_anomalies_found(self) -> list[str]:
         """The forbidden anomalies that were found, most severe first."""
         return [name for name in self.cases if name in self.forbidden]
 
     @property
     def valid(self) -> Validity:
-        if self.broken:
+        if self.forbidden_anomalies_found:
             return "invalid"
         return "unknown" if self.nothing or self.unsure or self.doubts else "valid"
 
-    def verdict(self, checker: str = "transactions") -> Verdict:
-        shown = [case for name in self.broken for case in self.cases[name]]
+    def to_verdict(self, checker: str = "transactions") -> Verdict:
+        shown = [case for name in self.forbidden_anomalies_found for case in self.cases[name]]
         shown.sort(key=lambda case: len(case.summary))  # the simplest first
         one_of_each = list({case.type: case for case in reversed(shown)}.values())[::-1]
         rest = [case for case in shown if case not in one_of_each]
-        ruled_out, also = consistency.ruled_out_models(self.cases)
+        ruled_out, also = consistency.find_ruled_out_models(self.cases)
         return Verdict(
             checker=checker,
             valid=self.valid,
@@ -105,7 +105,8 @@ class Analysis:
         count = len(self.transactions)
         if self.valid == "invalid":
             found = ", ".join(
-                name + (f" ({self.counts[name]})" if self.counts[name] > 1 else "") for name in self.broken
+                name + (f" ({self.counts[name]})" if self.counts[name] > 1 else "")
+                for name in self.forbidden_anomalies_found
             )
             weaker = [name for name in ruled_out if name not in self.options.models]
             beside = f"; it is not even {' or '.join(weaker)}" if weaker else ""
@@ -139,6 +140,10 @@ class Analysis:
             provided.append(f"if a client outside the history wrote {_UNWRITTEN_VALUES}")
         return "; ".join(provided)
 
+    # The names of earlier releases.
+    verdict = to_verdict
+    broken = forbidden_anomalies_found
+
 
 def analyse_transactions(
     model_checker_class: type[BaseConsistencyModelChecker],
@@ -155,7 +160,7 @@ def analyse_transactions(
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES
 
-    forbidden = consistency.forbidden_anomalies(options.models, options.anomalies)
+    forbidden = consistency.find_forbidden_anomalies(options.models, options.anomalies)
     validate_workload(transactions, workload)
     complete = not options.unwritten_reads or "garbage-read" in options.anomalies
     # Without any model, nothing permits a stale read of the initial value.
@@ -175,7 +180,7 @@ def analyse_transactions(
     unsure = forbidden.intersection(circles.unsure)
     if not forbidden.intersection(found):
         decisions = model_checker_class(history, {*found, *unsure}, circles.highest, circles.explained)
-        models = dict.fromkeys(map(consistency.canonical_model_name, options.models))
+        models = dict.fromkeys(map(consistency.canonicalize_model_name, options.models))
         if (
             not history.dependency_count
         ):  # without dependencies, a transaction can still violate a session guarantee
@@ -187,7 +192,7 @@ def analyse_transactions(
             if decided.doubt:
                 doubts.append(decided.doubt)
             elif rules.RULES[model].method == "order":
-                unsure -= consistency.forbidden_anomalies(
+                unsure -= consistency.find_forbidden_anomalies(
                     [model]
                 )  # an order exists, so these anomalies are ruled out
         together = decisions.check_guarantees_together(models)
@@ -217,11 +222,11 @@ def _should_infer_write_order(options: Options, transaction_count: int) -> bool:
     """
     from splitbrain.checkers.elle import cycles, orders
 
-    methods = {rules.RULES[consistency.canonical_model_name(name)].method for name in options.models}
+    methods = {rules.RULES[consistency.canonicalize_model_name(name)].method for name in options.models}
     return (
         transaction_count <= orders.TRANSACTIONS_MAX
         or not methods.isdisjoint(("order", "other models"))
-        or not consistency.forbidden_anomalies((), options.anomalies).isdisjoint(
+        or not consistency.find_forbidden_anomalies((), options.anomalies).isdisjoint(
             cycles.list_anomalies_needing_write_order()
         )
     )

@@ -68,7 +68,7 @@ class BaseConsistencyModelChecker:
             if method == "visibility":
                 return ModelCheckResult(visibility.find_violations(self.history, model), "")
             return ModelCheckResult(
-                orders.find_anomalies(self.history, consistency.forbidden_anomalies([model])), ""
+                orders.find_anomalies(self.history, consistency.find_forbidden_anomalies([model])), ""
             )
         except (orders.SearchLimitExceeded, visibility.WorkLimitExceeded) as error:
             return ModelCheckResult({}, str(error))
@@ -80,7 +80,8 @@ class BaseConsistencyModelChecker:
         even if each model holds on its own, because each may need a different order.
         """
         implied = {
-            model: consistency.implied_models(model).intersection(guarantees.GUARANTEES) for model in models
+            model: consistency.find_implied_models(model).intersection(guarantees.GUARANTEES)
+            for model in models
         }
         promised = [
             name for name in guarantees.GUARANTEES if any(name in those for those in implied.values())
@@ -115,13 +116,13 @@ class BaseConsistencyModelChecker:
         also hold if the order of all writes is known, because the cycle search is then complete. Otherwise
         the result is inconclusive.
         """
-        for weaker in rules.weaker_decidable_models(model):
+        for weaker in rules.iter_weaker_decidable_models(model):
             if (decision := self.check_model(weaker)).anomalies:
                 return decision
         if model in rules.BY_CYCLES_IF_ORDERED and self.history.ordered:
             return HOLDS
-        for stronger in rules.stronger_decidable_models(model):
-            forbidden = consistency.forbidden_anomalies([stronger])
+        for stronger in rules.iter_stronger_decidable_models(model):
+            forbidden = consistency.find_forbidden_anomalies([stronger])
             if find_graph_level_for_anomalies(forbidden) > self.highest or forbidden.intersection(
                 self.excluded
             ):

@@ -25,21 +25,22 @@ def to_elle_json(analysis: Analysis) -> dict[str, Any]:
     valid: Any = {"valid": True, "invalid": False}.get(analysis.valid, "unknown")
     result: dict[str, Any] = {"valid?": valid}
     anomalies: dict[str, Any] = {
-        name: [_case_to_json(case) for case in analysis.cases[name]] for name in analysis.broken
+        name: [_case_to_json(case) for case in analysis.cases[name]]
+        for name in analysis.forbidden_anomalies_found
     }
     if analysis.forbidden.intersection(analysis.unsure):
         anomalies[SEARCH_TIMEOUT] = [{"anomaly-spec-type": name} for name in analysis.unsure]
     if analysis.nothing and analysis.valid == "unknown":
         anomalies["empty-transaction-graph"] = True
     if anomalies:
-        ruled_out, also = consistency.ruled_out_models(analysis.cases)
+        ruled_out, also = consistency.find_ruled_out_models(analysis.cases)
         result |= {
             "anomaly-types": sorted(anomalies),
             "anomalies": anomalies,
             "not": ruled_out,
             "also-not": also,
         }
-    return result | {"verdict": msgspec.to_builtins(analysis.verdict())}
+    return result | {"verdict": msgspec.to_builtins(analysis.to_verdict())}
 
 
 def _case_to_json(case: AnomalyCase) -> dict[str, Any]:
@@ -68,7 +69,7 @@ def _operation_to_json(transactions: Transactions, transaction: int) -> dict[str
 
 def write_anomaly_artifacts(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
     """Write explanations and diagrams of the forbidden anomalies into `directory`. Raises OSError."""
-    for name in analysis.broken:
+    for name in analysis.forbidden_anomalies_found:
         cases = analysis.cases[name]
         directory.mkdir(parents=True, exist_ok=True)
         found = analysis.counts[name]

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.elle import _findings
 from splitbrain.checkers.elle._findings import NAMES
@@ -67,13 +68,15 @@ class AnomalyCase:
     evidence = to_evidence
 
 
-class EdgeExplainer(Protocol):
+class EdgeExplainer(Protocol, metaclass=KeepsOldNames):
     """The protocol for explaining why one transaction precedes another."""
 
     @property
     def transactions(self) -> Transactions: ...
 
-    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation: ...
+    def explain_dependency(
+        self, names: TransactionNames, level: int, step: CycleStep, to: int
+    ) -> EdgeExplanation: ...
 
 
 def build_cycle_case(
@@ -83,12 +86,13 @@ def build_cycle_case(
 
     `preface` is called with the transactions' names (T1, T2, ...), and returns the start of the summary.
     """
+    accept_old_names(explainer, EdgeExplainer)
     columns = explainer.transactions
     around = [step.transaction for step in cycle.steps]
     following = [*around[1:], around[0]]
     names = TransactionNames(columns, sorted(set(around)))
     reasons = [
-        explainer.reason(names, cycle.level, step, to)
+        explainer.explain_dependency(names, cycle.level, step, to)
         for step, to in zip(cycle.steps, following, strict=True)
     ]
     before = "; ".join(

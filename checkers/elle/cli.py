@@ -215,7 +215,7 @@ def _parse_options(parser: argparse.ArgumentParser, parsed: argparse.Namespace) 
 
     models, anomalies = _split_keywords(parsed.consistency_models), _split_keywords(parsed.anomalies)
     try:
-        consistency.forbidden_anomalies(models, anomalies)
+        consistency.find_forbidden_anomalies(models, anomalies)
     except consistency.UnknownModelOrAnomaly as error:
         parser.error(str(error))
     initial = INFER_INITIAL
@@ -341,7 +341,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         artifacts.write_anomaly_artifacts(
             found, options.directory / Path(file).stem if many else options.directory, options.max_plot_bytes
         )
-    return found.verdict(), artifacts.to_elle_json(found)
+    return found.to_verdict(), artifacts.to_elle_json(found)
 
 
 def _confirm_violation_despite_tied_timestamps(
@@ -364,13 +364,13 @@ def _confirm_violation_despite_tied_timestamps(
 
 
 def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
-    from splitbrain.checkers.coarse_clocks import CoarseClocks
+    from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
     from splitbrain.harness.verdict import Verdict
 
     history = formats.read_with_options(file, options.reading)
     for warning in history.warnings:
         _print_error(warning)
-    checker = CoarseClocks(_CHECKERS[options.model](options))
+    checker = TiedTimestampWrapper(_CHECKERS[options.model](options))
     try:
         verdict = checker.check(history)
     except Exception as error:  # continue with the other files

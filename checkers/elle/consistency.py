@@ -219,7 +219,7 @@ class UnknownModelOrAnomaly(ValueError):
     """The name of a consistency model or an anomaly is unknown. The message lists the valid names."""
 
 
-def canonical_model_name(name: str) -> str:
+def canonicalize_model_name(name: str) -> str:
     """Return the canonical name of a model. Raises UnknownModelOrAnomaly."""
     known = SYNONYMS.get(name, name)
     if known not in WEAKER:
@@ -228,7 +228,7 @@ def canonical_model_name(name: str) -> str:
     return known
 
 
-def forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
+def find_forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
     """Return the names of all anomalies that make a history invalid.
 
     These are the anomalies that violate one of `models`, those in `anomalies`, and those that imply one in
@@ -237,28 +237,28 @@ def forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) ->
     direct = set(anomalies)
     if strange := direct - set(ANOMALIES):
         raise UnknownModelOrAnomaly(f"no anomaly {min(strange)!r}; there are {', '.join(ANOMALIES)}")
-    for name in _find_reachable_names(map(canonical_model_name, models), WEAKER):
+    for name in _find_reachable_names(map(canonicalize_model_name, models), WEAKER):
         direct.update(FORBIDS.get(name, ()))
     return _find_reachable_names(direct, _IMPLIED_BY)
 
 
-def implied_models(name: str) -> set[str]:
+def find_implied_models(name: str) -> set[str]:
     """Return the model `name` and all models that it implies."""
     return _find_reachable_names([name], WEAKER)
 
 
-def implied_anomalies(anomalies: Iterable[str]) -> set[str]:
+def find_implied_anomalies(anomalies: Iterable[str]) -> set[str]:
     """Return the anomalies and all that they imply."""
     return _find_reachable_names(anomalies, ANOMALY_IMPLIES)
 
 
-def ruled_out_models(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
+def find_ruled_out_models(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
     """Return the consistency models that a history with these anomalies violates, as two lists.
 
     The first has the weakest such models, and the second the remaining ones. Elle calls them `not` and
     `also-not`.
     """
-    present = implied_anomalies(anomalies)
+    present = find_implied_anomalies(anomalies)
     broken = {name for name, names in FORBIDS.items() if present.intersection(names)}
     impossible = _find_reachable_names(broken, _STRONGER)
     weakest = {
@@ -291,9 +291,9 @@ _STRONGER = _invert_relation(WEAKER)
 
 
 # Earlier names.
-model = canonical_model_name
-forbidden = forbidden_anomalies
-weaker = implied_models
-implied = implied_anomalies
-boundary = ruled_out_models
+model = canonicalize_model_name
+forbidden = find_forbidden_anomalies
+weaker = find_implied_models
+implied = find_implied_anomalies
+boundary = find_ruled_out_models
 UnknownName = UnknownModelOrAnomaly

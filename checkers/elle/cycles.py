@@ -39,7 +39,7 @@ from splitbrain.checkers.elle._graph import (
     WR,
     WW,
 )
-from splitbrain.checkers.elle.consistency import CYCLE_EXISTS, implied_anomalies
+from splitbrain.checkers.elle.consistency import CYCLE_EXISTS, find_implied_anomalies
 from splitbrain.checkers.elle.graph import LEVELS, Graph
 
 STEPS_PER_MS = 200_000
@@ -229,13 +229,13 @@ def _search_component_for_cycles(
     steps = steps_max
     for cycle_type in cycle_types:
         name = format_cycle_anomaly_name(cycle_type, level)
-        if name in implied_anomalies(here):
+        if name in find_implied_anomalies(here):
             continue
         easier_than = min(
             (
                 complexity_by_anomaly[other]
                 for other in complexity_by_anomaly
-                if name in implied_anomalies([other])
+                if name in find_implied_anomalies([other])
             ),
             default=None,
         )

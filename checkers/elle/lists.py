@@ -166,7 +166,7 @@ class ListAppendHistory(metaclass=KeepsOldNames):
 
 
 @dataclass(frozen=True)
-class ListAppendExplainer:
+class ListAppendExplainer(metaclass=KeepsOldNames):
     """Explains the dependencies between list-append transactions. Implements `cases.EdgeExplainer`."""
 
     history: ListAppendHistory
@@ -175,7 +175,9 @@ class ListAppendExplainer:
     def transactions(self) -> Transactions:
         return self.history.transactions
 
-    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
+    def explain_dependency(
+        self, names: TransactionNames, level: int, step: CycleStep, to: int
+    ) -> EdgeExplanation:
         kind = KIND_NAMES[step.kind]
         one, other = names[step.transaction], names[to]
         if kind in ("process", "realtime"):

@@ -579,9 +579,11 @@ class _AssumedEdgeExplainer:
     def transactions(self) -> Transactions:
         return self.explainer.transactions
 
-    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
+    def explain_dependency(
+        self, names: TransactionNames, level: int, step: CycleStep, to: int
+    ) -> EdgeExplanation:
         if step.premise != ASSUMED:
-            return self.explainer.reason(names, level, step, to)
+            return self.explainer.explain_dependency(names, level, step, to)
         assumption = self.supposed[step.transaction, to, step.kind]
         columns, first = self.transactions, assumption.first
         key = columns.keys[columns.key[first.micro]]

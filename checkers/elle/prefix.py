@@ -35,7 +35,7 @@ def find_violations(history: HistoryWithDependencies) -> tuple[dict[str, list[An
     found = analyse_transactions(BaseConsistencyModelChecker, _split_transactions(history), workload, options)
     cases = [
         _map_case_to_original_transactions(history.transactions, found.cases[name][0])
-        for name in found.broken
+        for name in found.forbidden_anomalies_found
     ]
     return ({ANOMALY: cases} if cases else {}), "; ".join(found.doubts + found.unsure)
 

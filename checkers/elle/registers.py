@@ -427,7 +427,7 @@ PATH_SHOWN_MAX = 6
 """A longer path is summarized by its length."""
 
 
-class RwRegisterExplainer:
+class RwRegisterExplainer(metaclass=KeepsOldNames):
     """Explains the dependencies between rw-register transactions. Implements `cases.EdgeExplainer`."""
 
     def __init__(self, history: RwRegisterHistory) -> None:
@@ -435,7 +435,9 @@ class RwRegisterExplainer:
         self.transactions = history.transactions
         self._ways: dict[tuple[int, int], _graph.SparseGraph] = {}
 
-    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
+    def explain_dependency(
+        self, names: TransactionNames, level: int, step: CycleStep, to: int
+    ) -> EdgeExplanation:
         return self._explain_edge(names, level, step, to, NESTED_MAX)
 
     def _explain_edge(

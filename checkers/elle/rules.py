@@ -156,23 +156,25 @@ CONCUR 2017.
 """
 
 
-def weaker_decidable_models(model: str) -> Iterator[str]:
+def iter_weaker_decidable_models(model: str) -> Iterator[str]:
     """Yield the consistency models that `model` implies and that can be checked directly.
 
     `model` itself is left out, and so is any model that another of the results implies.
     """
     implied = {
-        name for name in consistency.implied_models(model) - {model} if RULES[name].method != "other models"
+        name
+        for name in consistency.find_implied_models(model) - {model}
+        if RULES[name].method != "other models"
     }
     for name in sorted(implied):
-        if not any(name in consistency.implied_models(other) for other in implied - {name}):
+        if not any(name in consistency.find_implied_models(other) for other in implied - {name}):
             yield name
 
 
-def stronger_decidable_models(model: str) -> Iterator[str]:
+def iter_stronger_decidable_models(model: str) -> Iterator[str]:
     """Yield the models that are stronger than `model` and can be checked directly, weakest first."""
-    implying = {name for name in RULES if model in consistency.implied_models(name)}
-    for name in sorted(implying, key=lambda name: len(consistency.implied_models(name))):
+    implying = {name for name in RULES if model in consistency.find_implied_models(name)}
+    for name in sorted(implying, key=lambda name: len(consistency.find_implied_models(name))):
         if RULES[name].method != "other models":
             yield name
 
@@ -199,8 +201,8 @@ def format_markdown_tables() -> str:
 
 
 # Earlier names.
-weaker = weaker_decidable_models
-stronger = stronger_decidable_models
+weaker = iter_weaker_decidable_models
+stronger = iter_stronger_decidable_models
 page = format_markdown_tables
 Method = CheckingMethodDescription
 Rule = ConsistencyModelEntry

@@ -295,7 +295,7 @@ class _MicroOperationBuilder:
         return ATOM + code
 
     def _build_not_a_transaction_error(self, event: int, value: Any) -> NotTransactions:
-        where = f"{self.history.source}:{self.history.line(event)}"
+        where = f"{self.history.source}:{self.history.get_line_number(event)}"
         return NotTransactions(
             f"{where}: {self.history.ops[event].f} is no transaction: {json.dumps(value)[:60]} is not "
             f'["r", key, value], ["append", key, value] or ["w", key, value]'

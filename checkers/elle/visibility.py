@@ -295,9 +295,11 @@ class _VisibilityExplainer:
     def transactions(self) -> Transactions:
         return self.explainer.transactions
 
-    def reason(self, names: TransactionNames, level: int, step: CycleStep, to: int) -> EdgeExplanation:
+    def explain_dependency(
+        self, names: TransactionNames, level: int, step: CycleStep, to: int
+    ) -> EdgeExplanation:
         if step.premise != SEEN:
-            return self.explainer.reason(names, level, step, to)
+            return self.explainer.explain_dependency(names, level, step, to)
         reads, commit_edges, columns = self.graphs.seen.reads, self.commit_edges, self.transactions
         if step.kind == RW:
             follows = (commit_edges.target == NOTHING) & (commit_edges.source == to)
@@ -315,7 +317,7 @@ class _VisibilityExplainer:
         first = self._find_last_written_value(step.transaction, key)
         way = _find_visibility_path(self.graphs, step.transaction, reader)
         known = ", and ".join(
-            self.explainer.reason(names, level, one, goal).why
+            self.explainer.explain_dependency(names, level, one, goal).why
             for one, goal in zip(way, (*(one.transaction for one in way[1:]), reader), strict=True)
         )
         why = (

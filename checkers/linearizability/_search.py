@@ -93,7 +93,7 @@ class SearchProblem:
         )
 
     @property
-    def read_only(self) -> NDArray[np.bool_]:
+    def read_only_mask(self) -> NDArray[np.bool_]:
         return np.isin(self.kind, (READ, FAILED_CAS, TABLE_READ_ONLY))
 
     # Earlier names.

@@ -127,7 +127,7 @@ class _Shrinker:
         """
         problem = self.problem
         within = (problem.start <= end) & (problem.finish > begin)
-        return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
+        return within & ~(problem.read_only_mask & ((problem.finish > end) | (problem.start < begin)))
 
     def _is_subset_non_linearizable(self, begin: int, end: int, subset: Mask) -> bool:
         """Return whether the operations in the mask `subset` are certainly not linearizable.
@@ -185,7 +185,7 @@ class _Shrinker:
 
     def _find_droppable_operations(self, subset: Mask) -> NDArray[np.int64]:
         problem = self.problem
-        candidates = problem.read_only & subset
+        candidates = problem.read_only_mask & subset
         if self.register and not (problem.kind[subset] == FAILED_CAS).any():
             candidates |= (
                 subset & (problem.written >= 0) & ~np.isin(problem.written, problem.observed[subset])

@@ -82,7 +82,7 @@ from splitbrain.checkers.linearizability.models import (
     Model,
     ModelFailed,
     MultiRegister,
-    model_named,
+    build_model_by_name,
 )
 from splitbrain.checkers.linearizability.monitors import (
     CallColumns,
@@ -92,7 +92,7 @@ from splitbrain.checkers.linearizability.monitors import (
 )
 from splitbrain.checkers.linearizability.monitors._evidence import build_evidence
 from splitbrain.harness.history import INFO, OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability._search import SearchProblem, SearchResult
@@ -156,10 +156,10 @@ class Linearizable:
         return _LinearizabilityCheck(self, history).check_registers(columns)
 
     def _build_model(self, history: History) -> Model:
-        model = model_named(self.model)
+        model = build_model_by_name(self.model)
         if isinstance(model, MultiRegister) and isinstance(self.initial, Mapping):
             return model.with_initial_value(
-                convert_initial_keys_to_history_types(self.initial, model.keys(history))
+                convert_initial_keys_to_history_types(self.initial, model.list_keys_in_history(history))
             )
         if self.initial is INFER_INITIAL or (self.initial is None and not isinstance(model, MultiRegister)):
             return model
@@ -539,7 +539,7 @@ class _LinearizabilityCheck:
             summary = f"Linearizable: {scope} agree with one order."
         return Verdict(
             checker=self.checker.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence,
             details={

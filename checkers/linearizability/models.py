@@ -180,7 +180,7 @@ class MultiRegister(Model):
             sorted(((make_hashable(key), make_hashable(held)) for key, held in value.items()), key=repr)
         )
 
-    def keys(self, history: History) -> list[Any]:
+    def list_keys_in_history(self, history: History) -> list[Any]:
         """Return the keys that the history reads or writes."""
         operations = history.operations
         return [
@@ -388,20 +388,20 @@ class Queue(Model):
         if call.f == self.puts:
             if call.argument is None:
                 raise ModelFailed(f"{call.f} null: null is what an empty container gives")
-            return self.put(state, make_hashable(call.argument))
-        if call.result is not UNKNOWN and make_hashable(call.result) != self.next(state):
+            return self.compute_state_after_insertion(state, make_hashable(call.argument))
+        if call.result is not UNKNOWN and make_hashable(call.result) != self.peek_next_element(state):
             return IMPOSSIBLE
-        return self.rest(state) if call.f == self.takes else state
+        return self.compute_state_after_removal(state) if call.f == self.takes else state
 
-    def put(self, state: Any, element: Hashable) -> Any:
+    def compute_state_after_insertion(self, state: Any, element: Hashable) -> Any:
         """Return the state after adding an element."""
         return (*state, element)
 
-    def next(self, state: Any) -> Any:
+    def peek_next_element(self, state: Any) -> Any:
         """Return the element that would be removed next, or None if the container is empty."""
         return state[0] if state else None
 
-    def rest(self, state: Any) -> Any:
+    def compute_state_after_removal(self, state: Any) -> Any:
         """Return the state after removing the next element."""
         return state[1:]
 
@@ -417,10 +417,10 @@ class Stack(Queue):
     puts = "push"
     takes = "pop"
 
-    def next(self, state: Any) -> Any:
+    def peek_next_element(self, state: Any) -> Any:
         return state[-1] if state else None
 
-    def rest(self, state: Any) -> Any:
+    def compute_state_after_removal(self, state: Any) -> Any:
         return state[:-1]
 
 
@@ -436,7 +436,7 @@ class PriorityQueue(Queue):
     puts = "insert"
     takes = "delete-min"
 
-    def put(self, state: Any, element: Hashable) -> Any:
+    def compute_state_after_insertion(self, state: Any, element: Hashable) -> Any:
         try:
             return tuple(sorted((*state, element)))
         except TypeError:
@@ -464,7 +464,7 @@ class UnorderedQueue(Queue):
             after = {_remove_element(held, taken) for held in state if taken in (held or (None,))}
         return frozenset(after) if after else IMPOSSIBLE
 
-    def put(self, state: Any, element: Hashable) -> Any:
+    def compute_state_after_insertion(self, state: Any, element: Hashable) -> Any:
         return tuple(sorted((*state, element), key=repr))
 
 
@@ -523,10 +523,10 @@ MODELS: Mapping[str, Callable[..., Model]] = {
     "priority-queue": PriorityQueue,
     "log": Log,
 }
-"""The built-in models by their command-line names. `model_named` also accepts `semaphore:N`."""
+"""The built-in models by their command-line names. `build_model_by_name` also accepts `semaphore:N`."""
 
 
-def model_named(name: str) -> Model:
+def build_model_by_name(name: str) -> Model:
     """Return a built-in model by name, or a custom one given as `module:Class`. Raises UnknownModel."""
     known, colon, argument = name.partition(":")
     if name in MODELS:
@@ -583,3 +583,7 @@ def _require_pair_argument(call: Call, form: str) -> Any:
     if not isinstance(call.argument, list | tuple) or len(call.argument) != 2:
         raise ModelFailed(f"{call.f} takes {form}, not {call.argument!r}"[:200])
     return call.argument
+
+
+# The names of earlier releases.
+model_named = build_model_by_name

@@ -221,7 +221,7 @@ class OnlineRegisterChecker(metaclass=KeepsOldNames):
         self._forget_at = _FORGET_AFTER
 
     @property
-    def kept(self) -> int:
+    def stored_version_count(self) -> int:
         """The number of versions held in memory."""
         return sum(len(key.versions) for key in self._keys.values() if key is not None)
 
@@ -367,7 +367,10 @@ class OnlineRegisterChecker(metaclass=KeepsOldNames):
             if key is not None:
                 key.discard_versions_overwritten_before(horizon)
         self._written = 0
-        self._forget_at = max(_FORGET_AFTER, self.kept)
+        self._forget_at = max(_FORGET_AFTER, self.stored_version_count)
+
+    # The names of earlier releases.
+    kept = stored_version_count
 
 
 def _format_value(version: _Version) -> str:

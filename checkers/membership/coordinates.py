@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from splitbrain.checkers._common.quantiles import compute_quantiles
-from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_details_if_only_late
 from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -96,7 +96,7 @@ class Coordinates:
                 "bound of the median": self.median,
                 "bound of the 95th percentile": self.p95,
                 "settle seconds": self.settle,
-                **list_excuses(evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_details_if_only_late(evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "formula": self.formula,
             },
         )

@@ -35,7 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
     find_registered_instances,
@@ -43,7 +43,7 @@ from splitbrain.checkers.membership._instances import (
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("missing", "stale", "dead")
@@ -93,7 +93,7 @@ class Discovery:
                 summary += f"; instances of dead agents disappeared within {max(check.vanished):.1f} s"
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=f"{summary}; bound: {self.bound:g} s.",
             evidence=check.evidence[:EVIDENCE_MAX],
             details={
@@ -105,7 +105,7 @@ class Discovery:
                 ),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "seconds bound": self.bound,
-                **list_excuses(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_details_if_only_late(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

@@ -37,7 +37,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
     find_registered_instances,
@@ -45,7 +45,7 @@ from splitbrain.checkers.membership._instances import (
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("away", "missing", "gone")
@@ -115,7 +115,7 @@ class Failover:
             )
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=f"{summary}; bound: {self.bound:g} s.",
             evidence=check.evidence[:EVIDENCE_MAX],
             details={
@@ -125,7 +125,7 @@ class Failover:
                 "judged after the loss of a datacenter": check.after_a_loss,
                 "seconds without the service": round(check.without, 3),
                 "seconds bound": self.bound,
-                **list_excuses(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_details_if_only_late(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 
@@ -143,11 +143,11 @@ class _FailoverCheck:
     """The longest time, in seconds, for which a datacenter's clients found no instance."""
     evidence: list[Evidence] = field(default_factory=list)
 
-    def check_unregistered_instances(self, asked: Op, answered: Op) -> None:
-        for name in answered.value[1]:
+    def check_unregistered_instances(self, request: Op, response: Op) -> None:
+        for name in response.value[1]:
             if name not in self.instances:
                 self._record_violation(
-                    "unexpected", f"was sent to {name}, which no client had registered", asked, answered
+                    "unexpected", f"was sent to {name}, which no client had registered", request, response
                 )
 
     def measure_outages(
@@ -185,44 +185,44 @@ class _FailoverCheck:
         return True
 
     def check_response(
-        self, asked: Op, answered: Op, stretch: StablePeriod, component: frozenset[str]
+        self, request: Op, response: Op, stretch: StablePeriod, component: frozenset[str]
     ) -> None:
         """Check that a query returned running instances, and failed over only if its own datacenter had none.
 
-        `asked` and `answered` are the query's invocation and completion. `component` has the nodes that the
+        `request` and `response` are the query's invocation and completion. `component` has the nodes that the
         client's node could reach throughout the period `stretch`. That period must include the `bound`
         seconds before the query.
         """
-        since_ns = asked.time - self.checker.bound * 1e9
-        of_it = [one for one in self.instances.values() if one.service == asked.key]
+        since_ns = request.time - self.checker.bound * 1e9
+        of_it = [one for one in self.instances.values() if one.service == request.key]
 
         def is_running(one: ServiceInstance) -> bool | None:
             """Return whether the instance is running and reachable, or None if that is unknown or changed
             recently."""
-            if one.is_on_possibly_replaced_node(self.membership, answered.time):
+            if one.is_on_possibly_replaced_node(self.membership, response.time):
                 return None
             if one.node not in component or one.left_ns <= since_ns:
                 return False
-            if one.runs_ns <= since_ns and answered.time <= one.leaves_ns:
+            if one.runs_ns <= since_ns and response.time <= one.leaves_ns:
                 return True
-            return False if one.begun.time > answered.time else None
+            return False if one.begun.time > response.time else None
 
         own = next(
-            name for name, one in self.checker.datacenters.items() if get_target_node(asked) in one.nodes
+            name for name, one in self.checker.datacenters.items() if get_target_node(request) in one.nodes
         )
         datacenters = self.checker.datacenters
         there = {
             name: _is_any_running(is_running, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
             if datacenter.has_server_majority_in(component)
-            and (name == own or self._have_been_connected(datacenters[own], datacenter, asked.time))
+            and (name == own or self._have_been_connected(datacenters[own], datacenter, request.time))
         }
-        datacenter, names = answered.value
+        datacenter, names = response.value
         for name in names:
             one = self.instances.get(name)
             if one is not None and is_running(one) is False:
                 self._record_violation(
-                    "gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one
+                    "gone", f"was sent to {name} at {one.node}, which is gone", request, response, one
                 )
         home = there.pop(own, None)
         if home is None:
@@ -235,7 +235,7 @@ class _FailoverCheck:
             if datacenter != own or strangers:
                 to = strangers[0].node if datacenter == own else datacenter or "nowhere"
                 text = f"was sent to {to}, though {own} has the service"
-                self._record_violation("away", text, asked, answered, *strangers[:1])
+                self._record_violation("away", text, request, response, *strangers[:1])
         elif any(there.values()):
             self.elsewhere += 1
             self.after_a_loss += not all(
@@ -244,17 +244,17 @@ class _FailoverCheck:
             if not names:
                 others = " and ".join(name for name, has in there.items() if has)
                 self._record_violation(
-                    "missing", f"found nothing, though {others} has the service", asked, answered
+                    "missing", f"found nothing, though {others} has the service", request, response
                 )
 
     def _record_violation(
-        self, kind: str, description: str, asked: Op, answered: Op, *others: ServiceInstance
+        self, kind: str, description: str, request: Op, response: Op, *others: ServiceInstance
     ) -> None:
         if any(one.details["kind"] == kind for one in self.evidence):
             return  # one example of each kind is enough
-        events = sorted({asked.index, answered.index, *(one.begun.index for one in others)})
-        summary = f"At {answered.time / 1e9:.3f} s {asked.node} {description}."
-        details: dict[str, Any] = {"kind": kind, "node": asked.node}
+        events = sorted({request.index, response.index, *(one.begun.index for one in others)})
+        summary = f"At {response.time / 1e9:.3f} s {request.node} {description}."
+        details: dict[str, Any] = {"kind": kind, "node": request.node}
         self.evidence.append(
             Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )

@@ -40,7 +40,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_details_if_only_late
 from splitbrain.checkers.membership._membership import (
     SEEN_ALIVE,
     GracefulLeave,
@@ -50,7 +50,7 @@ from splitbrain.checkers.membership._membership import (
 )
 from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, find_last_heal_time_ns
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("accuracy", "completeness", "agreement", "leaving")
@@ -312,7 +312,7 @@ class Gossip:
         ignored = sorted({op.f for op, _ in history.nemesis} - FAULTS - OBSERVATIONS)
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=f"{summary.rstrip('.')}; {bounds}.",
             evidence=found.evidence[:EVIDENCE_MAX],
             details={
@@ -321,7 +321,7 @@ class Gossip:
                 "violations": len(found.evidence),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in found.evidence)),
                 "doubts": doubts,
-                **list_excuses(found.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_details_if_only_late(found.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "detect seconds bound": self.detect,
                 "converge seconds bound": self.converge,
                 "converged seconds": converged,

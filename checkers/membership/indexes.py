@@ -40,7 +40,7 @@ EVIDENCE_MAX = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Indexes:
+class LookupIndexes:
     """Checker of the index (version number) that each service lookup returns.
 
     Indexes must never decrease, and two lookups with the same index must return the same instances.
@@ -118,7 +118,7 @@ class _LookupIndexCheck:
 
     def check_one_result_per_index(self) -> Iterator[Evidence]:
         for rows in self.of_index.values():
-            found = map(frozenset, self.history.values_at(self.history.operations.complete[rows]))
+            found = map(frozenset, self.history.list_event_values(self.history.operations.complete[rows]))
             first = next(found)
             other = next((row for row, names in zip(rows[1:], found, strict=True) if names != first), None)
             if other is not None:
@@ -136,3 +136,7 @@ class _LookupIndexCheck:
             key=key,
             details={"kind": kind},
         )
+
+
+# The names of earlier releases.
+Indexes = LookupIndexes

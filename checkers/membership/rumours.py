@@ -35,10 +35,10 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
-from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_details_if_only_late
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("late", "lost")
@@ -95,7 +95,7 @@ class UserEvents:
             )
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=f"{summary}; {bound}.",
             evidence=check.evidence[:EVIDENCE_MAX],
             details={
@@ -107,7 +107,7 @@ class UserEvents:
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "spread seconds bound": self.spread,
                 "formula": self.formula,
-                **list_excuses(check.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_details_if_only_late(check.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
             },
         )
 

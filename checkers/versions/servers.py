@@ -44,7 +44,7 @@ from splitbrain.checkers.versions._seen import (
 from splitbrain.checkers.versions._versions import VersionHistory, infer_versions
 from splitbrain.harness.faults.timeline import NodeRestartTimeline
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _MONOTONIC, _PREFIX = 1, 4
@@ -52,7 +52,7 @@ _MONOTONIC, _PREFIX = 1, 4
 
 
 @dataclass(frozen=True, slots=True)
-class Servers:
+class ServerLocalReads:
     """Checks that each server's reads are monotonic and show a consistent prefix of the writes."""
 
     nodes: Sequence[str] = ()
@@ -118,7 +118,7 @@ class Servers:
             )
         verdict = Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
             details=details,
@@ -265,3 +265,4 @@ class _EvidenceBuilder:
 # Earlier names.
 Lives = ServerIncarnations
 lives = find_server_incarnation_per_operation
+Servers = ServerLocalReads

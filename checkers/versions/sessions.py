@@ -60,7 +60,7 @@ from splitbrain.checkers.versions._versions import (
     infer_versions,
 )
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 if TYPE_CHECKING:
     from splitbrain.checkers.versions._graph import Graph
@@ -452,7 +452,7 @@ class _SessionCheck:
             evidence = [self.evidence[name][0] for name in besides]
         return Verdict(
             checker=self.checker.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
             details=self._build_verdict_details(checked_counts, len(impossible), unchecked_key_count),

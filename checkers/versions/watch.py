@@ -42,7 +42,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, list_excuses
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import (
     build_operation_version_columns,
@@ -56,7 +56,7 @@ from splitbrain.checkers.versions._versions import (
 from splitbrain.checkers.versions.servers import find_server_incarnation_per_operation
 from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
+from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("overdue", "missed-wake-up", "late-wake-up")
@@ -115,7 +115,7 @@ class Watch:
             )
         return Verdict(
             checker=self.name,
-            valid=worst(validities),
+            valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
             details={
@@ -123,7 +123,7 @@ class Watch:
                 "violations": len(evidence),
                 "wake bound": self.wake,
                 "settle": self.settle,
-                **list_excuses(evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_details_if_only_late(evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

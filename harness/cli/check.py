@@ -235,10 +235,10 @@ def _build_checker(
     `is_own_run` means that splitbrain recorded the history, so every key is known to have started empty.
     """
     from splitbrain.checkers._common.values import INFER_INITIAL
-    from splitbrain.checkers.catalogue import checker_named, holding
-    from splitbrain.checkers.coarse_clocks import CoarseClocks
+    from splitbrain.checkers.catalogue import build_checker_by_name, holding
+    from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
     from splitbrain.checkers.linearizability.linearizable import Linearizable
-    from splitbrain.checkers.linearizability.models import model_named
+    from splitbrain.checkers.linearizability.models import build_model_by_name
 
     name = options.model or default
     initial = None if is_own_run else INFER_INITIAL
@@ -249,9 +249,9 @@ def _build_checker(
             raise ValueError(
                 f"--initial={options.initial[:80]}: neither EDN nor JSON: {error.why}"
             ) from error
-    checker: Checker | None = checker_named(name, options.elle_command, initial)
+    checker: Checker | None = build_checker_by_name(name, options.elle_command, initial)
     if checker is None:
-        model = model_named(name)
+        model = build_model_by_name(name)
         if options.initial is not None:
             try:
                 model.with_initial_value(initial)
@@ -263,7 +263,7 @@ def _build_checker(
             holding(name, initial)
         except ValueError as error:
             raise ValueError(f"--initial={options.initial}: {error}") from error
-    return CoarseClocks(checker)
+    return TiedTimestampWrapper(checker)
 
 
 def _list_supported_operations(model: str) -> Collection[str]:
@@ -272,9 +272,9 @@ def _list_supported_operations(model: str) -> Collection[str]:
     The result is empty if `model` names another type of checker.
     """
     from splitbrain.checkers.catalogue import NAMES
-    from splitbrain.checkers.linearizability.models import model_named
+    from splitbrain.checkers.linearizability.models import build_model_by_name
 
-    return () if model.partition(":")[0] in NAMES else model_named(model).functions
+    return () if model.partition(":")[0] in NAMES else build_model_by_name(model).functions
 
 
 def _choose_default_model(history: History) -> str:
@@ -322,7 +322,7 @@ def _check_stored_run_or_history_file(
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
-    from splitbrain.harness.run.checking import check_and_write_results, judge
+    from splitbrain.harness.run.checking import check_and_write_results, check_history_and_decide_outcome
     from splitbrain.harness.run.speed import list_speed_problems
 
     _validate_stored_run(path)
@@ -334,7 +334,9 @@ def _check_stored_run_or_history_file(
         _print_to_stderr(warning)
     if uses_model:
         default = _choose_default_model(history) if options.initial is None else _DEFAULT_MODEL
-        results = judge(history, [_build_checker(options, default, is_own_run=is_own_run)], [])
+        results = check_history_and_decide_outcome(
+            history, [_build_checker(options, default, is_own_run=is_own_run)], []
+        )
         if results.outcome == "invalid" and options.model is None and not is_own_run:
             from splitbrain.harness.cli._advice import (
                 AlwaysUnknownChecker,
@@ -342,7 +344,7 @@ def _check_stored_run_or_history_file(
             )
 
             if doubt := suggest_model_for_non_register_history(history):
-                return judge(
+                return check_history_and_decide_outcome(
                     history, [AlwaysUnknownChecker()], []
                 ), f"{doubt}, or --model={default} for a register"
         return results, _suggest_model(
@@ -356,9 +358,11 @@ def _check_stored_run_or_history_file(
     except FileNotFoundError:
         results = check_and_write_results(path, history, checkers, faster, safety_only)
         if index.exists(root := path.resolve().parents[1]):
-            index.refresh(root, sys.stderr)
+            index.update_or_print_error(root, sys.stderr)
         return results, None
-    return judge(history, checkers, [*earlier.problems, *faster], safety_only), None
+    return check_history_and_decide_outcome(
+        history, checkers, [*earlier.problems, *faster], safety_only
+    ), None
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

@@ -73,7 +73,7 @@ def _run_clean(options: argparse.Namespace) -> int:
         if (parent == options.store or not parent.is_symlink()) and link.is_symlink() and not link.exists():
             link.unlink()
     if index.exists(options.store):
-        index.refresh(options.store, sys.stderr, again=True)  # drop links to the deleted runs
+        index.update_or_print_error(options.store, sys.stderr, again=True)  # drop links to the deleted runs
     return 0
 
 

@@ -125,8 +125,8 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
         why = "stopped by Ctrl-C" if code else "it is fixed, or rare: try a larger --budget"
         print_error(f"splitbrain shrink: the failure did not return in {len(search.trials)} trials; {why}")
         return code or NOT_REPRODUCED
-    _print_lines(format_script(search.best.measured))
-    _save_script(search.best.measured, out)
+    _print_lines(format_script(search.best.scenario_with_trial_counts))
+    _save_script(search.best.scenario_with_trial_counts, out)
     _print_lines(f"script: {out}\ntest: {_get_test_path(out)}")
     _print_lines(f"for its report: {shlex.join(_format_command('replay', options, out))}")
     if code or not search.is_reliable():
@@ -218,7 +218,7 @@ class _SearchProgress:
         self._saved: Scenario | None = None
 
     def report_trials(self, ended: Sequence[Trial]) -> None:
-        best = None if self._search.best is None else self._search.best.measured
+        best = None if self._search.best is None else self._search.best.scenario_with_trial_counts
         if best == self._saved and time.monotonic() - self._printed < _SILENCE_SECONDS_MAX:
             return
         state = "no failure yet"
@@ -262,7 +262,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
     shown = runs[-1] if runs[-1].has_symptom else next(run for run in runs if run.results.outcome == worst)
     if shown.results.outcome in store.KEPT:  # a trial that passes has no report yet
         write_results_and_report(shown.directory, shown.results)
-    index.refresh(options.store, sys.stderr)
+    index.update_or_print_error(options.store, sys.stderr)
     symptom, seconds = candidates.get_script(script).symptom, time.monotonic() - began
     if shown.has_symptom:
         _print_lines(f"the failure returned after {seconds:.0f} s: {symptom}")

@@ -155,7 +155,7 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
     If the row expects an anomaly, stop as soon as a run shows it. Raises KeyboardInterrupt.
     """
     from splitbrain.harness import assembly
-    from splitbrain.harness.execution import MissingDependency, execute
+    from splitbrain.harness.execution import MissingDependency, execute_run
 
     for seed in range(1, runs + 1):
         words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
@@ -167,7 +167,7 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
         try:
             validate.validate_options(options)
             record = resolve.build_test_record(options, workload, nemesis)
-            directory, results = execute(
+            directory, results = execute_run(
                 record, assembly.build_test(record), resolve.build_world(options), root, sys.stdout
             )
         except (MissingDependency, run_options.WrongOption) as missing:

@@ -25,10 +25,10 @@ from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import (
+    check_history_and_decide_outcome,
     decide_outcome,
-    judge,
+    downgrade_verdict_if_explained_by_problems,
     needs_normal_speed,
-    withdraw_if_excused,
     write_results_and_report,
 )
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
@@ -57,7 +57,7 @@ def find_missing_run_dependency(test: Test, world: World) -> str | None:
     return missing
 
 
-def execute(
+def execute_run(
     record: TestRecord,
     test: Test,
     world: World,
@@ -108,7 +108,9 @@ def execute(
                     store.write_results(directory, results)
                     return directory, results
             else:
-                results = judge(history, build_checkers(test), problems, test.nemesis.safety_only)
+                results = check_history_and_decide_outcome(
+                    history, build_checkers(test), problems, test.nemesis.safety_only
+                )
             results = write_results_and_report(directory, results)
         # Other worlds need more than a scenario has: hosts, an image.
         if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
@@ -117,14 +119,14 @@ def execute(
             except OSError:
                 pass  # the store is full, which the results say already
     if not is_trial:
-        index.refresh(directory.parents[1], terminal)
+        index.update_or_print_error(directory.parents[1], terminal)
     if not needs_normal_speed(results):
         return directory, results
     if any(problem.kind in ("interrupted", "store") for problem in results.problems):
         return directory, results
     terminal.write(f"{directory} missed a time bound at --speed={record.speed}. Repeating at normal speed.\n")
-    normal = reset_speed(planned)
-    return execute(
+    normal = copy_record_at_normal_speed(planned)
+    return execute_run(
         normal,
         build_test(normal),
         world,
@@ -138,7 +140,7 @@ def execute(
     )
 
 
-def reset_speed(record: TestRecord) -> TestRecord:
+def copy_record_at_normal_speed(record: TestRecord) -> TestRecord:
     """Return the record of the same run at normal speed, starting now."""
     command = [word for word in record.command if not word.startswith("--speed=")]
     return msgspec.structs.replace(record, speed=1, command=command, started=store.format_current_time())
@@ -151,12 +153,16 @@ def _check_trial_history(
     has_never_recovered = any(problem.kind == "recovery" for problem in problems)
     if has_never_recovered:  # a late recovery in another phase does not excuse that
         problems = [problem for problem in problems if problem.kind != "crowded"]
-    results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
+    results = check_history_and_decide_outcome(
+        history, build_in_process_checkers(test), problems, test.nemesis.safety_only
+    )
     if has_never_recovered or crowding is None or not crowding.was_saturated():
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
     crowded = ProblemRecord(kind="crowded", message=CROWDED)
-    verdicts = [withdraw_if_excused(verdict, [crowded]) for verdict in results.verdicts]
+    verdicts = [
+        downgrade_verdict_if_explained_by_problems(verdict, [crowded]) for verdict in results.verdicts
+    ]
     if results.outcome == "no liveness" or verdicts != results.verdicts:
         results.verdicts, results.problems = verdicts, [*results.problems, crowded]
         results.outcome, results.summary = decide_outcome(

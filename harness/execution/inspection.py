@@ -10,27 +10,27 @@ from splitbrain.harness.worlds import Cluster, ClusterWithShell
 
 
 async def keep_cluster_running_for_inspection(
-    broken: str, cluster: Cluster, say: Callable[[str], None], terminal: int
+    broken: str, cluster: Cluster, print_line: Callable[[str], None], terminal: int
 ) -> None:
     """Keep the cluster running after a violation until the user presses Enter, so that it can be inspected.
 
-    First print, through `say`, the violation (`broken`), each node's state, and the commands that open a
-    shell on the nodes. Do not wait if the nodes have no shell, or if the file descriptor `terminal` is not a
-    terminal.
+    First print, through `print_line`, the violation (`broken`), each node's state, and the commands that open
+    a shell on the nodes. Do not wait if the nodes have no shell, or if the file descriptor `terminal` is not
+    a terminal.
     """
-    say(f"Stopped at the first violation, {broken}")
+    print_line(f"Stopped at the first violation, {broken}")
     for node in cluster.nodes:
-        state = "running" if cluster.running(node) else "not running"
-        say(f"  {node}  {cluster.address(node)}  {state}  {cluster.home(node)}")
+        state = "running" if cluster.is_process_running(node) else "not running"
+        print_line(f"  {node}  {cluster.address(node)}  {state}  {cluster.get_home_directory(node)}")
     if not isinstance(cluster, ClusterWithShell):
-        say("This world's nodes cannot be entered; their logs are in those directories.")
+        print_line("This world's nodes cannot be entered; their logs are in those directories.")
         return
     for node in cluster.nodes:
-        say(f"  a shell on {node}: {cluster.enter(node)}")
+        print_line(f"  a shell on {node}: {cluster.build_shell_command(node)}")
     if not os.isatty(terminal):
-        say("Standard input is not a terminal, so the cluster is shut down now.")
+        print_line("Standard input is not a terminal, so the cluster is shut down now.")
         return
-    say("The cluster stays as it is, with its faults, until you press Enter or Ctrl-C.")
+    print_line("The cluster stays as it is, with its faults, until you press Enter or Ctrl-C.")
     await _wait_for_enter_key(terminal)
 
 

@@ -177,7 +177,7 @@ def _warm_up_linearizability_search() -> None:
     """
     from splitbrain.harness.assembly import build_checkers, build_test
     from splitbrain.harness.history import History, Op
-    from splitbrain.harness.run.checking import judge
+    from splitbrain.harness.run.checking import check_history_and_decide_outcome
     from splitbrain.harness.simulation.sweep import SweepPlan
 
     steps = [("write", 1, 1), ("write", 1, 1), ("write", 2, 2), ("read", None, 1)]
@@ -190,7 +190,7 @@ def _warm_up_linearizability_search() -> None:
             "register", seed=1
         )
     )
-    judge(History(ops), build_checkers(test), [])
+    check_history_and_decide_outcome(History(ops), build_checkers(test), [])
 
 
 if __name__ == "__main__":

@@ -3,8 +3,8 @@
 Checkers, the scheduler of faults and the command line read these records, and never compare a fault's name.
 A kind that has no record (a user's own nemesis, or one in a foreign history) may have done anything.
 
-To add a kind: add its record here, its package to `nemesis.registry`, and, if its value says more than
-`nodes`, the value's type to `harness.faults.values`.
+To add a kind: add its record here, its package to `nemesis.list_nemesis_factories`, and, if its value says
+more than `nodes`, the value's type to `harness.faults.values`.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ class FaultKind:
     """Some hosts or containers of a world can inject it and others cannot."""
 
     @property
-    def start(self) -> str:
+    def start_operation_name(self) -> str:
         return f"start-{self.name}"
 
     @property
-    def stop(self) -> str:
+    def stop_operation_name(self) -> str:
         return f"stop-{self.name}"
 
     @property

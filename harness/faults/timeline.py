@@ -50,7 +50,9 @@ AWAIT_MOMENT = "await-moment"
 OBSERVATIONS = frozenset({CHECK_OFFSETS, AWAIT_MOMENT, COMPARE})
 """Functions of the nemesis that change nothing."""
 
-FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop))
+FAULTS = frozenset(
+    f for kind in KINDS.values() for f in (kind.start_operation_name, kind.stop_operation_name)
+)
 """The functions of all built-in faults."""
 
 
@@ -165,7 +167,7 @@ class Fault:
     leader."""
 
     @property
-    def effects(self) -> FaultKind:
+    def kind_definition(self) -> FaultKind:
         """What this type of fault does to a cluster."""
         return get_fault_kind(self.kind, self.value)
 
@@ -327,7 +329,7 @@ def list_effective_faults(history: History) -> list[Fault]:
 
 
 def _has_lasted_long_enough_to_matter(fault: Fault, known: Iterable[ClusterCondition]) -> bool:
-    effects, length = fault.effects, fault.end_ns - fault.begin_ns
+    effects, length = fault.kind_definition, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
     down = sum(
@@ -372,7 +374,7 @@ def _is_fault_still_active(fault: Fault, condition: ClusterCondition) -> bool:
     A kill or pause is over once none of its nodes is dead or paused, respectively. For other faults the
     result is True, also for a pause whose messages are still held.
     """
-    effects = fault.effects
+    effects = fault.kind_definition
     if effects.degrades_links or not (effects.kills or effects.pauses):
         return True
     return not fault.nodes.isdisjoint(condition.paused if effects.pauses else condition.dead)

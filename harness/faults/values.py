@@ -86,19 +86,20 @@ class _MaintenanceValue(_NodeListValue):
 
 
 _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
-    kinds.PARTITION.start: _PartitionValue,
-    kinds.NETWORK.start: _NetworkFaultValue,
-    kinds.CLOCK.start: _ClockSkewValue,
-    kinds.DISK.start: _DiskFaultValue,
-    kinds.CRASH_POINT.start: _CrashPointValue,
-    kinds.SYSCALL.start: SyscallValue,
-    kinds.SYSCALL_ERROR.start: SyscallValue,
-    kinds.MEMBERSHIP.start: _MembershipChangeValue,
-    kinds.MAINTENANCE.start: _MaintenanceValue,
+    kinds.PARTITION.start_operation_name: _PartitionValue,
+    kinds.NETWORK.start_operation_name: _NetworkFaultValue,
+    kinds.CLOCK.start_operation_name: _ClockSkewValue,
+    kinds.DISK.start_operation_name: _DiskFaultValue,
+    kinds.CRASH_POINT.start_operation_name: _CrashPointValue,
+    kinds.SYSCALL.start_operation_name: SyscallValue,
+    kinds.SYSCALL_ERROR.start_operation_name: SyscallValue,
+    kinds.MEMBERSHIP.start_operation_name: _MembershipChangeValue,
+    kinds.MAINTENANCE.start_operation_name: _MaintenanceValue,
 }
 
 _EXPLICIT_VALUES = {
-    kind.start: _WITH_DETAILS.get(kind.start, _NodeListValue) for kind in kinds.KINDS.values()
+    kind.start_operation_name: _WITH_DETAILS.get(kind.start_operation_name, _NodeListValue)
+    for kind in kinds.KINDS.values()
 }
 """The required fields of each start's explicit value. Others, such as `target` and `note`, are only
 recorded."""
@@ -145,9 +146,11 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
             return "a leader that is killed needs its `absence`, in seconds"
         case _CrashPointValue() if order.leader is not None:
             return _find_unknown_node([*order.nodes, order.leader], nodes)
-        case SyscallValue() if (order.action in ERROR_ACTIONS) != (f == kinds.SYSCALL_ERROR.start):
+        case SyscallValue() if (order.action in ERROR_ACTIONS) != (
+            f == kinds.SYSCALL_ERROR.start_operation_name
+        ):
             right = kinds.SYSCALL_ERROR if order.action in ERROR_ACTIONS else kinds.SYSCALL
-            return f"the action {order.action} belongs to {right.start}"
+            return f"the action {order.action} belongs to {right.start_operation_name}"
         case SyscallValue() if order.file.startswith("/"):
             return f"the file {order.file!r} must be relative to the node's data directory"
         case SyscallValue() if order.action.startswith("hold") and not order.hold:

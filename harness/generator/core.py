@@ -371,7 +371,7 @@ class LazyListNode:
         self._rest: LazyListNode | None = None
 
     @property
-    def rest(self) -> LazyListNode | None:
+    def next_node(self) -> LazyListNode | None:
         """The next node of the list, or None if this is the last one."""
         if self._source is not None:
             self._rest = LazyListNode.from_iterator(self._source)
@@ -406,7 +406,7 @@ class IterableGenerator(msgspec.Struct, frozen=True):
                     return (
                         PENDING
                         if isinstance(operation, Pending)
-                        else (operation, IterableGenerator(cell.rest, None))
+                        else (operation, IterableGenerator(cell.next_node, None))
                     )
                 current = lift(cell.element)
             step = current.op(context)
@@ -414,7 +414,7 @@ class IterableGenerator(msgspec.Struct, frozen=True):
                 return step[0], IterableGenerator(cell, step[1])
             if step is PENDING:
                 return PENDING
-            cell, current = cell.rest, None
+            cell, current = cell.next_node, None
         return None
 
     def update(self, context: Context, event: Op) -> Generator:

@@ -64,7 +64,7 @@ from splitbrain.harness.history.op import (
     Versioned,
     encode,
 )
-from splitbrain.harness.history.stored import Events
+from splitbrain.harness.history.stored import EventData
 
 __all__ = [
     "COMPARE",
@@ -137,17 +137,17 @@ class History:
 
     def __init__(
         self,
-        ops: Iterable[Op] | Events,
+        ops: Iterable[Op] | EventData,
         *,
         source: str | Path = "history",
         warnings: Iterable[str] = (),
         lines: Sequence[int] | None = None,
         by_time: bool = False,
     ) -> None:
-        if not isinstance(ops, Events):
+        if not isinstance(ops, EventData):
             rows = ops if isinstance(ops, list) else list(ops)
             index = np.fromiter([op.index for op in rows], np.int64, len(rows))
-            ops = Events(rows, build_columns(rows), index=index)
+            ops = EventData(rows, build_columns(rows), index=index)
         self.ops: Sequence[Op] = ops.rows
         """The events as `Op` objects, in order."""
         self.source = str(source)
@@ -186,7 +186,7 @@ class History:
         broken = self._find_first_malformed_event(order, ops.index)
         if broken is not None:
             position, why = broken
-            raise BrokenHistory(self.source, self.line(position), why)
+            raise BrokenHistory(self.source, self.get_line_number(position), why)
 
     @classmethod
     def read(
@@ -213,7 +213,9 @@ class History:
         data = load(path)
         history = cls(stored.parse(path, data, warnings, inspect), source=path, warnings=warnings)
         if keep:
-            sidecar.save(path, sidecar.checksum(data), replace(history._events, partner=history._partner))
+            sidecar.save(
+                path, sidecar.compute_checksum(data), replace(history._events, partner=history._partner)
+            )
         return history
 
     def __len__(self) -> int:
@@ -223,7 +225,7 @@ class History:
     def __repr__(self) -> str:
         return f"<History of {len(self)} events from {self.source}>"
 
-    def in_order(self, order: NDArray[np.int64]) -> History:
+    def copy_with_events_reordered(self, order: NDArray[np.int64]) -> History:
         """Return a copy with the events rearranged: `order` lists their indices in the new order.
 
         In the copy, a process may invoke an operation before its previous one has completed.
@@ -232,11 +234,11 @@ class History:
         place[order] = np.arange(len(order))
         rows = [msgspec.structs.replace(self.ops[at], index=index) for index, at in enumerate(order.tolist())]
         partner = self._partner[order]
-        events = Events(rows, build_columns(rows), partner=np.where(partner >= 0, place[partner], -1))
-        lines = [self.line(at) for at in order.tolist()]
+        events = EventData(rows, build_columns(rows), partner=np.where(partner >= 0, place[partner], -1))
+        lines = [self.get_line_number(at) for at in order.tolist()]
         return History(events, source=self.source, lines=lines, by_time=self.by_time)
 
-    def line(self, event: int) -> int:
+    def get_line_number(self, event: int) -> int:
         """Return the 1-based line number, in the file `self.source`, of the event with index `event`."""
         return event + 1 if self.lines is None else self.lines[event]
 
@@ -256,13 +258,13 @@ class History:
 
     def arguments(self, operations: Operations) -> list[Any]:
         """Return the value of each operation's invocation."""
-        return self.values_at(operations.invoke)
+        return self.list_event_values(operations.invoke)
 
     def results(self, operations: Operations) -> list[Any]:
         """Return the value of each operation's completion, or None if it never completed."""
-        return self.values_at(operations.complete)
+        return self.list_event_values(operations.complete)
 
-    def values_at(self, events: NDArray[np.int64]) -> list[Any]:
+    def list_event_values(self, events: NDArray[np.int64]) -> list[Any]:
         """Return the values of the events with these indices. The index -1 gives None."""
         if isinstance(self.ops, list):
             ops = self.ops
@@ -386,3 +388,8 @@ class History:
         position, reason = min(found)
         op = self.ops[position]
         return position, f"{reason} (index {op.index}, process {op.process}, {op.type} {op.f})"
+
+    # The names of earlier releases.
+    line = get_line_number
+    in_order = copy_with_events_reordered
+    values_at = list_event_values

@@ -144,7 +144,7 @@ def loads(
     instead. If `map_lines` is given, it is filled with the line number of every map, keyed by the map's
     `id()`.
     """
-    line_at = _LineCounter(text).line_at
+    find_line_number = _LineCounter(text).find_line_number
     # The innermost open collection: its bracket, position, elements, the tags and discards that wait for an
     # element, and the value of `conflated` at its start. `stack` has those around it.
     bracket, start, conflated_before = "", 0, 0
@@ -165,26 +165,28 @@ def loads(
             element = int(word)
         elif kind == "open":
             if len(stack) >= depth_max:
-                raise EdnLimitExceeded(line_at(token.start(kind)), "depth")
+                raise EdnLimitExceeded(find_line_number(token.start(kind)), "depth")
             if enclosed and not stack and word not in _CLOSES and "#_" not in prefixes:
-                raise EdnError(line_at(token.start(kind)), "a map stands outside the enclosing vector")
+                raise EdnError(
+                    find_line_number(token.start(kind)), "a map stands outside the enclosing vector"
+                )
             stack.append((bracket, start, items, prefixes, conflated_before))
             bracket, start, items, prefixes, conflated_before = word, token.start(kind), [], [], conflated
             continue
         elif kind == "close":
             if not stack or _CLOSES.get(bracket, "}") != word:
-                raise EdnError(line_at(token.start(kind)), f"{word!r} closes nothing")
+                raise EdnError(find_line_number(token.start(kind)), f"{word!r} closes nothing")
             if prefixes:
-                raise EdnError(line_at(token.start(kind)), f"nothing follows {prefixes[-1][:40]}")
+                raise EdnError(find_line_number(token.start(kind)), f"nothing follows {prefixes[-1][:40]}")
             opened = start
             try:
                 element = (
                     items if word != "}" else _build_set_or_map(bracket, items, conflated == conflated_before)
                 )
             except ValueError as error:
-                raise EdnError(line_at(opened), str(error)) from None
+                raise EdnError(find_line_number(opened), str(error)) from None
             if map_lines is not None and word == "}":
-                map_lines[id(element)] = line_at(opened)
+                map_lines[id(element)] = find_line_number(opened)
             bracket, start, items, prefixes, conflated_before = stack.pop()
         elif kind == "comment":
             continue
@@ -195,14 +197,14 @@ def loads(
             break
         elif kind == "stray":
             rest = text[token.start(kind) :][:20]
-            raise EdnError(line_at(token.start(kind)), f"unexpected {rest!r}", at_end=word == '"')
+            raise EdnError(find_line_number(token.start(kind)), f"unexpected {rest!r}", at_end=word == '"')
         else:
             if len(word) > digits_max and _NUMERIC.match(word):
-                raise EdnLimitExceeded(line_at(token.start(kind)), "digits")
+                raise EdnLimitExceeded(find_line_number(token.start(kind)), "digits")
             try:
                 element = _parse_atom(kind, word)
             except (ValueError, OverflowError) as error:
-                raise EdnError(line_at(token.start(kind)), str(error)) from None
+                raise EdnError(find_line_number(token.start(kind)), str(error)) from None
             conflated += isinstance(element, str) and (word[0] != '"' or word[1] == ":")
             conflated += isinstance(element, float) and (
                 word[-1] == "M" or "/" in word or math.isnan(element)
@@ -218,13 +220,15 @@ def loads(
         if len(stack) > outer or (enclosed and stack and "#_" in stack[0][3]):
             items.append(element)
         elif len(stack) == outer:
-            yield line_at(opened if kind == "close" else token.start(kind)), element
+            yield find_line_number(opened if kind == "close" else token.start(kind)), element
         elif kind != "close":
-            raise EdnError(line_at(token.start(kind)), "a value stands outside the enclosing vector")
+            raise EdnError(find_line_number(token.start(kind)), "a value stands outside the enclosing vector")
     if stack:
-        raise EdnError(line_at(start), f"{bracket[:40]!r} is never closed", at_end=True)
+        raise EdnError(find_line_number(start), f"{bracket[:40]!r} is never closed", at_end=True)
     if prefixes:
-        raise EdnError(line_at(len(text.rstrip())), f"nothing follows {prefixes[-1][:40]}", at_end=True)
+        raise EdnError(
+            find_line_number(len(text.rstrip())), f"nothing follows {prefixes[-1][:40]}", at_end=True
+        )
 
 
 class _LineCounter:
@@ -235,7 +239,7 @@ class _LineCounter:
         self._position = 0
         self._line = 1
 
-    def line_at(self, position: int) -> int:
+    def find_line_number(self, position: int) -> int:
         if position >= self._position:
             self._line += self._text.count("\n", self._position, position)
         else:

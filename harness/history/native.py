@@ -99,7 +99,7 @@ def _is_already_normalized(history: History, options: ReadOptions) -> bool:
         return False
     # A sample suffices: a checker refuses a transaction that is spelled differently from these.
     others = np.flatnonzero(history.values.kind == OTHER)
-    sample = history.values_at(others[:: len(others) // _SAMPLE + 1])
+    sample = history.list_event_values(others[:: len(others) // _SAMPLE + 1])
     return all(normalize_transaction(value) == value for value in sample)
 
 
@@ -110,4 +110,4 @@ def _has_ok_event_returning_false(history: History) -> bool:
     may_refuse = np.array([f in TRIES | AMBIGUOUS_IF_FALSE for f in history.fs] or [False])[operations.f]
     ended = operations.complete[may_refuse & (operations.outcome == OK)]
     unusual = ended[history.values.kind[ended] == OTHER] if len(ended) else ended
-    return any(value is False for value in history.values_at(unusual))
+    return any(value is False for value in history.list_event_values(unusual))

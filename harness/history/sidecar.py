@@ -29,7 +29,7 @@ from splitbrain.harness.history.columns import (
     build_value_columns,
     make_empty_version_column,
 )
-from splitbrain.harness.history.stored import Events, LazyEventList, describe_truncated_line
+from splitbrain.harness.history.stored import EventData, LazyEventList, describe_truncated_line
 
 _MAGIC = b"splitbrain columns 1 "
 _FIRST_LINE = len(_MAGIC) + len("01234567\n")
@@ -46,20 +46,20 @@ class _CacheHeader(msgspec.Struct):
     nodes: list[str | None]
 
 
-def cache_path(history: Path) -> Path:
+def get_cache_path(history: Path) -> Path:
     """Return the path of the cache for a `history.jsonl`."""
     return history.with_suffix(".columns")
 
 
-def checksum(data: bytes) -> tuple[int, int]:
+def compute_checksum(data: bytes) -> tuple[int, int]:
     """Return the length and the CRC-32 of the data."""
     return len(data), zlib.crc32(data)
 
 
-def load(history: Path, warnings: list[str]) -> Events | None:
+def load(history: Path, warnings: list[str]) -> EventData | None:
     """Return the cached events, or None if there is no valid cache. Raises OSError if the history is
     missing."""
-    path = cache_path(history)
+    path = get_cache_path(history)
     try:
         data = path.read_bytes()
     except OSError:
@@ -78,13 +78,13 @@ def load(history: Path, warnings: list[str]) -> Events | None:
     return events
 
 
-def save(history: Path, lines: tuple[int, int], events: Events) -> None:
+def save(history: Path, lines: tuple[int, int], events: EventData) -> None:
     """Save `events` in a cache file beside the file `history`, if the directory is writable.
 
-    `lines` is the length and the CRC-32 of the history file, as `checksum` returns them. `load` uses them to
-    detect an outdated cache.
+    `lines` is the length and the CRC-32 of the history file, as `compute_checksum` returns them. `load` uses
+    them to detect an outdated cache.
     """
-    path = cache_path(history)
+    path = get_cache_path(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         temporary.write_bytes(_encode_cache(lines, events))
@@ -106,7 +106,7 @@ def _compute_file_checksum(path: Path) -> tuple[int, int]:
     return size, checksum
 
 
-def _encode_cache(lines: tuple[int, int], events: Events) -> bytes:
+def _encode_cache(lines: tuple[int, int], events: EventData) -> bytes:
     columns = events.columns
     values = events.values or build_value_columns([op.value for op in events.rows])
     assert events.start is not None and events.partner is not None
@@ -136,7 +136,7 @@ def _encode_cache(lines: tuple[int, int], events: Events) -> bytes:
     return b"%s%08x\n%s" % (_MAGIC, zlib.crc32(body), body)
 
 
-def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
+def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> EventData:
     if not data.startswith(_MAGIC):
         raise _InvalidCache("it is of another version, or no copy of a history")
     if b"%08x\n" % zlib.crc32(memoryview(data)[_FIRST_LINE:]) != data[len(_MAGIC) : _FIRST_LINE]:
@@ -168,7 +168,7 @@ def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     values = Values(
         arrays["kind"].astype(np.int8), _widen_integers(arrays["first"]), _widen_integers(arrays["second"])
     )
-    return Events(
+    return EventData(
         LazyEventList(history, start), columns, start, values, partner=_widen_integers(arrays["partner"])
     )
 

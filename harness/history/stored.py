@@ -38,7 +38,7 @@ It does not see the lines that `harness.history.lines` parses.
 
 
 @dataclass(frozen=True, slots=True)
-class Events:
+class EventData:
     """The raw data of a `History`: its events as `Op` objects, and the same events as numpy columns."""
 
     rows: Sequence[Op]
@@ -104,7 +104,7 @@ class LazyEventList(Sequence[Op]):
         return rows
 
 
-def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None = None) -> Events:
+def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None = None) -> EventData:
     """Parse the content of a `history.jsonl`. An incomplete last line is dropped, with a warning."""
     body = data[: data.rfind(b"\n") + 1]
     torn = data[len(body) :]
@@ -124,7 +124,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
         index = np.fromiter([op.index for op in rows], np.int64, len(rows))
         newlines = np.flatnonzero(np.frombuffer(body, np.uint8) == ord("\n"))
         start = np.concatenate([np.zeros(1, np.int64), newlines + 1])
-        events = Events(rows, build_columns(rows), start, index=index)
+        events = EventData(rows, build_columns(rows), start, index=index)
     return events
 
 
@@ -158,7 +158,7 @@ def _decode_event(path: Path, number: int, line: bytes) -> Op:
         raise BrokenHistory(path, number, str(error)) from error
 
 
-def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Events | None:
+def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> EventData | None:
     """Parse the lines with the fast compiled scanner. Unusual lines go through the JSON decoder instead.
 
     Return None if so many lines are unusual that decoding the whole file is faster.
@@ -200,4 +200,4 @@ def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Eve
         keys=list(keys),
         nodes=list(nodes),
     )
-    return Events(LazyEventList(path, scanned.start), columns, scanned.start, values, index=scanned.number)
+    return EventData(LazyEventList(path, scanned.start), columns, scanned.start, values, index=scanned.number)

@@ -48,7 +48,12 @@ def list_entries_for_trust_check(writer: RecordWriter) -> Iterator[EntryRecord]:
 
 
 def run_unfinished_hunts(
-    writer: RecordWriter, root: Path, machines: WorkerPool, say: Callable[[str], None], *, is_local: bool
+    writer: RecordWriter,
+    root: Path,
+    machines: WorkerPool,
+    print_line: Callable[[str], None],
+    *,
+    is_local: bool,
 ) -> list[Outcome]:
     """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
 
@@ -63,7 +68,7 @@ def run_unfinished_hunts(
                 left = writer.record.budget_seconds - writer.record.spent_seconds
                 record.budget_seconds = min(record.budget_seconds, spent_before + max(left, 0.0))
                 try:
-                    _run_hunt(hunt, root, machines, say, is_local=is_local)
+                    _run_hunt(hunt, root, machines, print_line, is_local=is_local)
                 finally:
                     writer.record.spent_seconds += record.spent_seconds - spent_before
                     writer.save()
@@ -79,15 +84,22 @@ def _has_started_any_trial(record: NightRecord) -> bool:
 
 
 def _run_hunt(
-    writer: RecordWriter, root: Path, machines: WorkerPool, say: Callable[[str], None], *, is_local: bool
+    writer: RecordWriter,
+    root: Path,
+    machines: WorkerPool,
+    print_line: Callable[[str], None],
+    *,
+    is_local: bool,
 ) -> None:
     record, hunt = writer.record, writer.record.hunt
     if hunt is None:
         raise store.StoreError(f"{writer.folder}: this is not the record of a hunt")
     try:
-        session.run_hunt(writer, build_trial_space(hunt.options, is_local=is_local), root, machines, say)
+        session.run_hunt(
+            writer, build_trial_space(hunt.options, is_local=is_local), root, machines, print_line
+        )
     except (HuntAborted, PlanError, WrongOption, UnknownName, SetupError) as error:
-        say(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
+        print_line(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
             given = parse_options(hunt.options, "hunt")
             names: dict[str, Any] = {
@@ -101,7 +113,7 @@ def _run_hunt(
         if not summarize(record).conclusive_trial_count:
             return
     for line in session.describe_result(record, root):
-        say(line)
+        print_line(line)
 
 
 def format_hunt_options(record: NightRecord) -> str:

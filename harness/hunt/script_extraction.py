@@ -76,7 +76,7 @@ def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
     unsprung = {
         fault.begin_ns
         for fault in list_injected_faults(history)
-        if not fault.effects.operator_action and not has_fault_taken_effect(fault.value)
+        if not fault.kind_definition.operator_action and not has_fault_taken_effect(fault.value)
     }
     recorded: list[RecordedStep] = []
     active: set[str] = set()
@@ -93,7 +93,7 @@ def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
         if is_fault_start(begun.f) and at_ns not in unsprung and _has_target(value):
             active.add(kind)
             step = _build_start(begun, completed, previous_ns, watch, jitter)
-            step = _add_leader(step, value, _find_leader(leaders, completed.time / 1e9))
+            step = _copy_step_with_leader(step, value, _find_leader(leaders, completed.time / 1e9))
         elif is_fault(begun.f) and not is_fault_start(begun.f) and kind in active:
             active.remove(kind)
             step = ScriptStep(round_seconds((begun.time - previous_ns) / 1e9), begun.f)
@@ -139,7 +139,7 @@ def _build_start(
     return ScriptStep(round_seconds((due_ns - previous_ns) / 1e9), begun.f, order)
 
 
-def _add_leader(step: ScriptStep, value: Mapping[str, Any], observed: str | None) -> ScriptStep:
+def _copy_step_with_leader(step: ScriptStep, value: Mapping[str, Any], observed: str | None) -> ScriptStep:
     target = str(value.get("target"))  # such as "leader", "held-leader" or "replace leader"
     if (
         (target in LEADER_TARGETS or target.endswith(LEADER))

@@ -119,13 +119,13 @@ class ScriptedNemesis:
             self._logger = seen["node"]
             return seen
         if step.moment == ELECTION:
-            start = _Callback(self.fs, lambda: self._start_fault(environment, step))
+            start = _CallbackNemesis(self.fs, lambda: self._start_fault(environment, step))
             return await EventTriggeredNemesis(start, ELECTION).invoke(environment, operation)
         if not step.moment:
             return await self._start_fault(environment, step)
         logger, self._logger, self._watcher = self._logger, None, None
         if logger is not None and step.logger is not None:
-            self._assign_name(step.logger, logger)
+            self._bind_script_name_to_node(step.logger, logger)
         missed = {"missed": True, "note": f"{step.moment} did not come"} if logger is None else {}
         return {**await self._start_fault(environment, step), "moment": step.moment, **missed}
 
@@ -134,7 +134,7 @@ class ScriptedNemesis:
         began = loop.time()
         if step.delay or step.jitter:
             await asyncio.sleep(step.delay + environment.random.uniform(0.0, step.jitter))
-        note = await self._assign_leader(environment, step) if step.leader else {}
+        note = await self._bind_script_name_to_leader(environment, step) if step.leader else {}
         waited = loop.time() - began
         value = rename_nodes(step.value, self._nodes)
         completion = {**await self._nemesis.invoke(environment, Operation(step.f, value)), **note}
@@ -144,28 +144,28 @@ class ScriptedNemesis:
             completion["waited"] = round(loop.time() - began, 9)
         return completion
 
-    async def _assign_leader(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
+    async def _bind_script_name_to_leader(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
         """Give the name `step.leader` to the current leader. Return extra fields for the history."""
         assert step.leader is not None
         home = environment.options.restrict_to_datacenter_of(step.leader)
         if step.victims == [step.leader]:
             node, note = await targets.choose_leader(replace(environment, where=home))
-            self._assign_name(step.leader, node)
+            self._bind_script_name_to_node(step.leader, node)
             return {"target": LEADER, **note}
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOOKUP_SECONDS):
                 leader = await ask_for_leader(environment.system, environment.cluster, home)
-                if leader in environment.cluster.nodes and environment.cluster.running(leader):
-                    self._assign_name(step.leader, leader)
+                if leader in environment.cluster.nodes and environment.cluster.is_process_running(leader):
+                    self._bind_script_name_to_node(step.leader, leader)
         return {}
 
-    def _assign_name(self, name: str, node: str) -> None:
+    def _bind_script_name_to_node(self, name: str, node: str) -> None:
         former = next(other for other, named in self._nodes.items() if named == node)
         self._nodes[former], self._nodes[name] = self._nodes[name], node
 
 
 @dataclass
-class _Callback:
+class _CallbackNemesis:
     """A nemesis that calls one function, whatever the operation."""
 
     fs: frozenset[str]

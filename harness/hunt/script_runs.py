@@ -18,7 +18,7 @@ import msgspec
 
 from splitbrain.harness import registry, store
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.execution import execute
+from splitbrain.harness.execution import execute_run
 from splitbrain.harness.hunt.script_extraction import list_symptoms
 from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -37,7 +37,7 @@ _TRIAL_MEMORY_BYTES = 1 << 30
 
 
 class _NeedsNormalSpeed(Exception):
-    """Stops `execute` from repeating a faster run by itself, because it would draw other faults."""
+    """Stops `execute_run` from repeating a faster run by itself, because it would draw other faults."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class ScriptRun:
 def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> ScriptRun:
     """Run the scenario's script once, as a hunt runs a trial, in the store `root`.
 
-    `command` is recorded as the way to repeat the run. Raises the exceptions of `execute`, and
+    `command` is recorded as the way to repeat the run. Raises the exceptions of `execute_run`, and
     KeyboardInterrupt after Ctrl-C.
     """
     record = msgspec.structs.replace(
@@ -72,7 +72,7 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
             raise _NeedsNormalSpeed
 
     try:
-        directory, results = execute(
+        directory, results = execute_run(
             record,
             test,
             world,

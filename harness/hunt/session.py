@@ -40,31 +40,39 @@ def create_hunt_record(
 
 
 def run_hunt(
-    writer: RecordWriter, space: TrialSpace, root: Path, machines: WorkerPool, say: Callable[[str], None]
+    writer: RecordWriter,
+    space: TrialSpace,
+    root: Path,
+    machines: WorkerPool,
+    print_line: Callable[[str], None],
 ) -> None:
-    """Run a hunt's trials until its time budget is spent, and pass each line of progress to `say`.
+    """Run a hunt's trials until its time budget is spent, and pass each line of progress to `print_line`.
 
     Raises HuntAborted, PlanError, StoreError or KeyboardInterrupt, but only after all trials have ended.
     """
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
-    hunt.features, hunt.events, hunt.left_out = space.features, dict(space.events), dict(space.left_out)
+    hunt.features, hunt.events, hunt.left_out = (
+        space.drawable_names_by_category,
+        dict(space.events),
+        dict(space.left_out),
+    )
     with ExitStack() as stack:
         if isinstance(machines, FixedLocalPool):
             machines = stack.enter_context(closing(AdaptiveLocalPool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
-        drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, say)
+        drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, print_line)
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.compute_remaining_seconds())
-        say(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
+        print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         if missing := [name for name in space.left_out if name in KINDS]:
-            say(f"No trial can have {', '.join(missing)}. The result says why.")
+            print_line(f"No trial can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
             if scheduler.compute_remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
             if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
-                index.refresh(root, sys.stdout)
+                index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()
 
 
@@ -76,9 +84,9 @@ def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
 class _ProgressPrinter:
     """A printer of a hunt's progress. It prints a line for each run as soon as the run has a verdict."""
 
-    def __init__(self, record: NightRecord, say: Callable[[str], None]) -> None:
+    def __init__(self, record: NightRecord, print_line: Callable[[str], None]) -> None:
         self._record = record
-        self._say = say
+        self._say = print_line
         self._shown = {number: len(entry.outcomes) for number, entry in enumerate(record.entries)}
 
     def print_new_verdicts(self, number: int) -> None:

@@ -59,7 +59,7 @@ class TrialSpace:
     """The highest `--speed` that may be drawn."""
 
     @property
-    def features(self) -> dict[str, list[str]]:
+    def drawable_names_by_category(self) -> dict[str, list[str]]:
         """The names of all "workloads", "faults" and "settings" that can be drawn, for the hunt's summary."""
         kinds = {kind for some in self.kinds.values() for kind in some}
         if get_option_value(parse_options(self.fixed, "hunt"), "nemesis") is not None:
@@ -97,7 +97,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if is_local and world.name == REAL_WORLD and get_option_value(given, "speed") is None:
-        highest_speed = speed.compute_highest_speed(system.fault_seconds(test.options))
+        highest_speed = speed.compute_highest_speed(system.get_fault_duration_seconds(test.options))
     if highest_speed > 1 and (why := speed.explain_missing_speed(world)) is not None:
         highest_speed, left_out["speed"] = 1, why
     return TrialSpace(
@@ -110,10 +110,10 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         operations=system.operations if isinstance(system, Operated) else (),
         moments=declared.moments,
         events={} if test.options.adopted else declared.events,
-        fault_seconds=system.fault_seconds(test.options),
+        fault_seconds=system.get_fault_duration_seconds(test.options),
         can_stall_disks=DISK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         can_hold_messages=NETWORK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
-        has_leader=type(system).leader is not System.leader,
+        has_leader=type(system).fetch_leader_node is not System.fetch_leader_node,
         left_out={**test.nemesis.skipped, **left_out},
         highest_speed=highest_speed,
     )
@@ -167,10 +167,10 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
     return None
 
 
-def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | None]:
-    if get_option_value(given, "nodes") is not None or resolve.find_named_hosts(given) is not None:
+def _list_node_counts(options: Options, declared: SearchSpace) -> Sequence[int | None]:
+    if get_option_value(options, "nodes") is not None or resolve.find_named_hosts(options) is not None:
         return [None]
-    servers = get_option_value(given, "servers") or 1
+    servers = get_option_value(options, "servers") or 1
     return [count for count in declared.nodes if count >= servers] or [servers]
 
 

@@ -18,7 +18,7 @@ from splitbrain.harness.workers import capacity
 from splitbrain.harness.worlds import SetupError, World
 
 LONG_FAULT_SECONDS = 10.0
-"""The least `System.fault_seconds` with which a hunt draws a speed."""
+"""The least `System.get_fault_duration_seconds` with which a hunt draws a speed."""
 _CHANCE = 0.5
 _FACTOR_MAX = 10
 _FACTOR_PER_CORE = 2
@@ -30,7 +30,8 @@ _TOLERATED_SHARE = 0.25
 
 
 def compute_highest_speed(fault_seconds: float) -> int:
-    """Return the highest speed that suits this machine, and a system with this `System.fault_seconds`."""
+    """Return the highest speed that suits this machine, and a system with this
+    `System.get_fault_duration_seconds`."""
     if fault_seconds < LONG_FAULT_SECONDS:
         return 1
     affordable = _FACTOR_PER_CORE * capacity.count_usable_cores()
@@ -40,7 +41,7 @@ def compute_highest_speed(fault_seconds: float) -> int:
 def explain_missing_speed(world: World) -> str | None:
     """Return why the world's clusters cannot run faster, or None. To find out, this opens one."""
 
-    async def try_speed(directory: Path) -> None:
+    async def try_accelerating_cluster(directory: Path) -> None:
         cluster = await world.open(("n1",), directory, 0)
         try:
             await accelerate_cluster(cluster, 2)
@@ -49,7 +50,7 @@ def explain_missing_speed(world: World) -> str | None:
 
     with tempfile.TemporaryDirectory() as directory:
         try:
-            world.run(try_speed(Path(directory)))
+            world.run(try_accelerating_cluster(Path(directory)))
         except SetupError as error:
             return str(error)
     return None

@@ -60,7 +60,7 @@ def exists(root: Path) -> bool:
     return (root / digests.FILE).is_file()
 
 
-def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
+def update_or_print_error(root: Path, terminal: TextIO, *, again: bool = False) -> None:
     """Update the store's index like `update`, but print any error to `terminal` instead of raising it.
 
     Call it after a run, whose outcome must not be lost to an error in the index.

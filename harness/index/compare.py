@@ -140,7 +140,7 @@ def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Ite
         again, tried_again = _count_runs_with_symptom(new, where, symptom)
         if seen * tried_again == again * tried:
             continue
-        chance = fisher_p_value(seen, tried, again, tried_again)
+        chance = compute_fisher_p_value(seen, tried, again, tried_again)
         doubt = f", which may be chance ({words.format_percent(chance)})" if chance >= CHANCE else ""
         yield f"{symptom}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
 
@@ -152,7 +152,7 @@ def _count_runs_with_symptom(runs: _Runs, where: Sequence[tuple[str, ...]], symp
     return sum(symptom in run.symptoms for run in mine), len(mine)
 
 
-def fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float:
+def compute_fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float:
     """Return the two-sided p-value of Fisher's exact test for the difference between two failure rates.
 
     The rates are `seen / tried` and `again / tried_again`.

@@ -151,7 +151,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_run_statistics(entry)
         outcomes[outcome] += 1
         if outcome not in KEPT:
-            (failures if outcome in FAILED else doubts)[trial.cause].append(entry)
+            (failures if outcome in FAILED else doubts)[trial.first_symptom].append(entry)
         if outcome != "setup failed":
             for group, name in dict.fromkeys(_list_drawn_parameters(entry)):
                 tried[group][name] += 1
@@ -259,7 +259,7 @@ def _get_first_run_statistics(entry: EntryRecord) -> TrialRecord:
 def _count_reproductions(entry: EntryRecord) -> int:
     """Count the reruns of a failed trial that failed with the same cause."""
     reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
-    return sum(_get_first_run_statistics(entry).cause in trial.symptoms for trial in reruns)
+    return sum(_get_first_run_statistics(entry).first_symptom in trial.symptoms for trial in reruns)
 
 
 def _build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:

@@ -75,7 +75,7 @@ def _create_cache_directory(directory: Path) -> None:
         shutil.rmtree(old, ignore_errors=True)
 
 
-def is_writable() -> bool:
+def is_cache_writable() -> bool:
     """Return whether the cache directory is writable, so that compiled kernels persist."""
     try:
         _create_cache_directory(get_cache_directory())
@@ -207,7 +207,7 @@ class CompilationTimeTracker(event.Listener):
         self._began = 0.0
         self._seconds = 0.0
 
-    def seconds(self) -> float:
+    def get_compilation_seconds(self) -> float:
         """Return the seconds spent compiling so far."""
         with self._lock:
             return self._seconds + (time.monotonic() - self._began if self._nested else 0.0)
@@ -247,5 +247,5 @@ event.register("numba:compile", COMPILATION)  # type: ignore[no-untyped-call]
 TOLD = COMPILING_MESSAGE
 HEARD = COMPILATION
 folder = get_cache_directory
-keeps = is_writable
+keeps = is_cache_writable
 done = count_compiled_kernels

@@ -172,14 +172,14 @@ def _check_path_stays_inside(name: str) -> str:
 # --- On the worker's machine -------------------------------------------------------------------------------
 
 
-def _run_job(asked: bytes) -> bytes:
-    """Run one job on a Dask worker. `asked` is the `EntryJob` as JSON. Return the `DaskJobResult` as
+def _run_job(encoded_job: bytes) -> bytes:
+    """Run one job on a Dask worker. `encoded_job` is the `EntryJob` as JSON. Return the `DaskJobResult` as
     MessagePack."""
     from distributed import get_worker
 
     worker: Any = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
-    job = msgspec.json.decode(asked, type=EntryJob)
+    job = msgspec.json.decode(encoded_job, type=EntryJob)
     entry = job.entry
     with TemporaryDirectory(prefix="splitbrain-") as name:
         root = Path(name) / "store"

@@ -257,12 +257,12 @@ def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
 
 
 def _build_entries_from_table(
-    table: dict[str, Any], given: Sequence[str], seed: int
+    table: dict[str, Any], override_arguments: Sequence[str], seed: int
 ) -> Iterator[EntryRecord]:
     """Yield a plan entry for each combination of the values in one [[runs]] table of the plan file.
 
-    `given` has the command line's options, which override the table's. Raises PlanError, WrongOption or
-    UnknownName.
+    `override_arguments` has the command line's options, which override the table's. Raises PlanError,
+    WrongOption or UnknownName.
     """
     from splitbrain import workloads
 
@@ -274,7 +274,7 @@ def _build_entries_from_table(
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
     for words in itertools.product(*(_expand_key_to_arguments(key, item) for key, item in table.items())):
-        options = parse_options([*itertools.chain(*words), *given])
+        options = parse_options([*itertools.chain(*words), *override_arguments])
         resolve.choose_world(options)
         validate.validate_options(options)
         simulated = get_option_value(options, "world") == SIMULATED_WORLD
@@ -284,7 +284,7 @@ def _build_entries_from_table(
             yield build_entry(options, workload, seed, seeds if simulated else 1)
 
 
-def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
+def _list_hunts(tables: Any, override_arguments: Sequence[str]) -> list[PlannedHunt]:
     """Return the hunts that the [[hunts]] tables describe. Raises PlanError, LimitExceeded."""
     if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
         raise PlanError("hunts: must be [[hunts]] tables")
@@ -302,7 +302,7 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
             for words in itertools.product(
                 *(_expand_key_to_arguments(key, item) for key, item in table.items())
             ):
-                options = parse_options([*itertools.chain(*words), *given], "hunt")
+                options = parse_options([*itertools.chain(*words), *override_arguments], "hunt")
                 resolve.choose_world(options)
                 hunts.append(PlannedHunt(number, list_non_default_arguments(options, "hunt"), budget, trials))
         except (PlanError, WrongOption, UnknownName) as error:
@@ -316,15 +316,15 @@ def _includes_simulated_world(table: dict[str, Any]) -> bool:
     return [f"--world={SIMULATED_WORLD}"] in _expand_key_to_arguments("world", table.get("world", ""))
 
 
-def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
+def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterator[EntryRecord]:
     """Yield a plan entry for each test for which an adapter declares an expected result.
 
-    `given` has the options from the command line. Only tests that already have all these options are yielded.
-    A test's options are never overridden, because its expected result depends on them.
+    `override_arguments` has the options from the command line. Only tests that already have all these options
+    are yielded. A test's options are never overridden, because its expected result depends on them.
     """
     for system, known in registry.iter_known_results(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
-        if set(given) <= set(words):
+        if set(override_arguments) <= set(words):
             options = parse_options(words)
             entry = build_entry(options, get_option_value(options, "workload"), seed)
             entry.known = known

@@ -128,7 +128,7 @@ class Scheduler:
         finally:
             self._stop_workers()
             self._writer.close()
-            index.refresh(self._root, terminal)  # the index also shows entries that did not run
+            index.update_or_print_error(self._root, terminal)  # the index also shows entries that did not run
 
     def compute_remaining_seconds(self) -> float:
         """Return the seconds that are left of the budget."""

@@ -35,7 +35,7 @@ from queue import SimpleQueue
 import msgspec
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.execution import MissingDependency, execute, reset_speed
+from splitbrain.harness.execution import MissingDependency, copy_record_at_normal_speed, execute_run
 from splitbrain.harness.night import import_path, plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.checking import write_results_and_report
@@ -126,7 +126,7 @@ class EntryRunner:
 
     def _make_test_record(self) -> TestRecord:
         record = resolve.build_test_record(self._options, self.entry.workload, self.entry.nemesis)
-        return reset_speed(record) if self._needs_normal_speed else record
+        return copy_record_at_normal_speed(record) if self._needs_normal_speed else record
 
     def _run_once(
         self, test_record: TestRecord, failed: sweep.SeedResultWithHistory | None = None
@@ -153,7 +153,7 @@ class EntryRunner:
         if self._trial is not None and entry.world != SIMULATED_WORLD:
             crowding = CpuLoadMonitor()
         try:
-            directory, results = execute(
+            directory, results = execute_run(
                 test_record,
                 test,
                 world,

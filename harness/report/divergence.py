@@ -69,11 +69,11 @@ def _index_writes(history: History) -> _Writes:
             own_key = "" if begun.key is None else begun.key
             items = {own_key: value[-1] if begun.f == "cas" and isinstance(value, list) else value}
         for key, written in items.items():
-            writes[_get_last_part(key), str(written)].append((begun, ended))
+            writes[_strip_key_prefix(key), str(written)].append((begun, ended))
     return writes
 
 
-def _get_last_part(key: object) -> str:
+def _strip_key_prefix(key: object) -> str:
     return str(key).rpartition("/")[2]
 
 
@@ -86,7 +86,7 @@ def _analyse_difference(key: str, copies: Mapping[str, Any], writes: _Writes) ->
     candidates = [
         found[0]
         for value, _ in copies.values()
-        if value is not None and len(found := writes.get((_get_last_part(key), str(value)), ())) == 1
+        if value is not None and len(found := writes.get((_strip_key_prefix(key), str(value)), ())) == 1
     ]
     return Divergence(
         key=key,

@@ -93,9 +93,11 @@ def build_explanations(run: Run, findings: Sequence[Finding], logs: Sequence[Log
     complete = [] if any(log.omitted for log in logs) else logs
     steps = run.steps or log_events.extract_protocol_events(complete, run.history)
     options = run.test.build_system_options(tuple(run.nodes)) if run.test is not None else None
-    datacenters = {node: options.datacenter(node) for node in options.nodes} if options is not None else {}
+    datacenters = (
+        {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
+    )
     roles = RoleTimeline(steps, spans, datacenters)
-    narrator = _Narrator(run.history, spans, roles)
+    narrator = _FindingExplainer(run.history, spans, roles)
     titles = ["First anomaly" if run.results and run.results.outcome == "allowed" else "First wrong event"]
     if len(findings) > 1:
         titles = [
@@ -111,7 +113,7 @@ def _remove_repetitions(explanation: Explanation, earlier: Explanation) -> Expla
     return replace(explanation, context=[one for one in explanation.context if one != _NO_FAULT])
 
 
-class _Narrator:
+class _FindingExplainer:
     """Relates findings to the faults and roles of one run."""
 
     def __init__(self, history: History, spans: Sequence[FaultSpan], roles: RoleTimeline) -> None:
@@ -144,7 +146,9 @@ class _Narrator:
 
     def _select_faults(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults on the finding's nodes that were active at its time, or else the last one."""
-        return _select_latest([one for one in self._faults if _has_touched(one, finding)], finding.at)
+        return _select_active_or_last_spans(
+            [one for one in self._faults if _affects_nodes_of_finding(one, finding)], finding.at
+        )
 
     def _describe_faults(self, finding: Finding, own: Sequence[FaultSpan]) -> Iterator[str]:
         if not self._faults:
@@ -161,12 +165,14 @@ class _Narrator:
             groups.append((later[0].measure_distance(at), f"Afterwards on {where}", later))
         # A fault elsewhere matters to the reader only if it is at least as recent.
         since = min(at, max((one.end for one in own), default=0.0))
-        others = _select_latest([one for one in self._faults if not _has_touched(one, finding)], at)
+        others = _select_active_or_last_spans(
+            [one for one in self._faults if not _affects_nodes_of_finding(one, finding)], at
+        )
         if others := [one for one in others if one.end >= since]:
             which = "In effect" if others[0].is_active(at) else "The most recent fault was"
             groups.append((others[0].measure_distance(at), f"{which} elsewhere", others))
         for _, title, spans in sorted(groups, key=lambda group: group[0]):
-            yield f"{title}: {self._list_spans(spans, at)}."
+            yield f"{title}: {self._format_spans(spans, at)}."
             yield from (one.mechanism for one in spans[:_FAULTS_MAX] if one.mechanism)
         if not own:
             yield f"No fault had touched {where} by {format_seconds(at)}."
@@ -181,7 +187,7 @@ class _Narrator:
             for one in self._faults
             if finding.at < one.requested <= end
             and one.end >= begin
-            and (finding.is_loss or _has_touched(one, finding))
+            and (finding.is_loss or _affects_nodes_of_finding(one, finding))
         ]
 
     def _describe_actions(self, finding: Finding, faults: Sequence[FaultSpan]) -> Iterator[str]:
@@ -196,9 +202,9 @@ class _Narrator:
             if any(one.begin <= end and begin <= one.end for begin, end in periods)
         ]
         if overlapping:
-            yield f"Operator action at the same time: {self._list_spans(overlapping, at)}."
-        elif earlier := _select_latest(self._actions, at):
-            yield f"The last operator action before it: {self._list_spans(earlier, at)}."
+            yield f"Operator action at the same time: {self._format_spans(overlapping, at)}."
+        elif earlier := _select_active_or_last_spans(self._actions, at):
+            yield f"The last operator action before it: {self._format_spans(earlier, at)}."
         requests = (
             begun
             for begun, ended in (self._history.pairs() if {*_CLIENT_ACTIONS} & {*self._history.fs} else ())
@@ -213,7 +219,7 @@ class _Narrator:
                 f"{format_duration(at - last.time / 1e9)} earlier."
             )
 
-    def _list_spans(self, spans: Sequence[FaultSpan], at: float) -> str:
+    def _format_spans(self, spans: Sequence[FaultSpan], at: float) -> str:
         more = f"; and {len(spans) - _FAULTS_MAX} more" if len(spans) > _FAULTS_MAX else ""
         return "; ".join(self._describe_span(one, at) for one in spans[:_FAULTS_MAX]) + more
 
@@ -238,24 +244,26 @@ class _Narrator:
         times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
         for op in operations:
             node, at = op.node or "", op.time / 1e9
-            times[node, self._roles.find_role(node, at), self._name_faults(node, at)].append(at)
+            times[
+                node, self._roles.find_role(node, at), self._describe_active_or_next_faults(node, at)
+            ].append(at)
         return [
             AffectedGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
             for (node, role, faults), found in times.items()
         ]
 
-    def _name_faults(self, node: str, at: float) -> str:
+    def _describe_active_or_next_faults(self, node: str, at: float) -> str:
         pending = [one for one in self._faults if node in one.nodes and one.end >= at]
         if active := [one for one in pending if one.is_active(at)]:
             return "; ".join(f"{one.text} since {format_seconds(one.begin)}" for one in active)
         return f"none; next: {pending[0].text} at {format_seconds(pending[0].begin)}" if pending else "none"
 
 
-def _has_touched(span: FaultSpan, finding: Finding) -> bool:
+def _affects_nodes_of_finding(span: FaultSpan, finding: Finding) -> bool:
     return not finding.nodes or not span.nodes.isdisjoint(finding.nodes)
 
 
-def _select_latest(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:
+def _select_active_or_last_spans(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:
     """Return the spans that are active at the time `at`, the newest first, or else the last that ended."""
     active = [one for one in reversed(spans) if one.is_active(at)]
     return active or sorted((one for one in spans if one.end < at), key=lambda one: one.end)[-1:]

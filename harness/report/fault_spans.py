@@ -69,7 +69,7 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
         *timeline.list_injected_faults(history),
         *timeline.find_kills_that_forced_elections(history),
     ):
-        effects = fault.effects
+        effects = fault.kind_definition
         # An action that no node completed may have been interrupted by a fault.
         if not (timeline.has_fault_taken_effect(fault.value) or (effects.operator_action and fault.nodes)):
             continue
@@ -93,7 +93,7 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     hit = _list_named_nodes(value, *fired, "fell", "lacked", "nodes", "clocks")
     victims = hit or [node for node in ends if all(node in link for link in links)]
     deposed = [value["leader"]] if isinstance(value.get("leader"), str) else []
-    is_action = fault.effects.operator_action
+    is_action = fault.kind_definition.operator_action
     # An action is over when its start completes, unless it continues in the background.
     end_ns = completed_ns if is_action and not value.get("background") else fault.end_ns
     text, delay, mechanism = _describe_fault(fault, value, hit, nodes), 0.0, ""
@@ -154,7 +154,7 @@ def _describe_firing(value: Mapping[str, Any], node: str, at: float) -> str:
 
 
 def _describe_fault(fault: Fault, value: Mapping[str, Any], hit: Sequence[str], nodes: Sequence[str]) -> str:
-    effects, effect = fault.effects, describe_fault_effect(nodes, fault.value)
+    effects, effect = fault.kind_definition, describe_fault_effect(nodes, fault.value)
     if effects.cuts and effect.count(" | ") == 1:
         return f"{fault.kind} of {' from '.join(sorted(effect.split(' | '), key=len))}"
     if not hit or "clocks" in value:

@@ -53,7 +53,7 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     ]
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
     problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
-    if any(fault.effects.safety_only for fault in list_injected_faults(history)):
+    if any(fault.kind_definition.safety_only for fault in list_injected_faults(history)):
         allowed_from = (find_first_unsurvivable_fault_ns(history) or 0) / 1e9  # such a fault allows an exit
         problems = [one for one in problems if one.headline != _CRASH or one.at < allowed_from]
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems

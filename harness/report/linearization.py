@@ -131,15 +131,17 @@ def lay_out_diagram(
 
 
 class _LinearizationLayout:
-    def __init__(self, history: History | None, given: _RecordedLinearization, summary: str) -> None:
-        self.given = given
+    def __init__(self, history: History | None, recorded: _RecordedLinearization, summary: str) -> None:
+        self.given = recorded
         self.summary = summary
         """The evidence's summary. Notes do not repeat what it says."""
-        self.operations = given.operations
+        self.operations = recorded.operations
         count = len(self.operations)
-        self.stuck = given.stuck if given.stuck is not None and 0 <= given.stuck < count else None
-        self.order = [at for at in dict.fromkeys(given.order) if 0 <= at < count and at != self.stuck]
-        self.states = _format_states(given.states, len(given.order)) if self.order == given.order else []
+        self.stuck = recorded.stuck if recorded.stuck is not None and 0 <= recorded.stuck < count else None
+        self.order = [at for at in dict.fromkeys(recorded.order) if 0 <= at < count and at != self.stuck]
+        self.states = (
+            _format_states(recorded.states, len(recorded.order)) if self.order == recorded.order else []
+        )
         self.number = {at: number for number, at in enumerate(self.order, 1)}
         self.places = _find_operation_indices(history, self.operations)
         self.moments = _build_event_sort_keys(history, self.operations, self.places)

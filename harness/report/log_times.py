@@ -66,7 +66,7 @@ class LogClock:
         begins = [*(begin for begin, _ in edges), math.inf]
         self._periods = [*skewed, *map(ClockPeriod, ends, begins)]
 
-    def place(self, line: str, previous: float = -math.inf) -> LineTime | None:
+    def compute_line_time(self, line: str, previous: float = -math.inf) -> LineTime | None:
         """Return the line's time, or None if it has none. `previous` is the time of the line before it."""
         match = _find_stamp(line)
         if match is None:

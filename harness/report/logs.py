@@ -104,7 +104,7 @@ def read(
                 position = start + len(data)
     except OSError as error:
         return Log(node, relative, 0, [], [], [], 0, 0, str(error))
-    times = _place_lines(lines, clock)
+    times = _compute_line_times(lines, clock)
     return Log(
         node, relative, size, lines, [_parse_level(line) for line in lines],
         times=[one and one.seconds for one in times],
@@ -138,7 +138,7 @@ def _find_offset(file: BinaryIO, size: int, clock: LogClock, at: float) -> int:
     while high - low > _PROBE_BYTES // 8:
         middle = (low + high) // 2
         _, data = _read_whole_lines(file, middle, middle + _PROBE_BYTES, size)
-        time = next(filter(None, map(clock.place, _decode_lines(data))), None)
+        time = next(filter(None, map(clock.compute_line_time, _decode_lines(data))), None)
         low, high = (low, middle) if time is not None and time.seconds >= at else (middle, high)
     return low
 
@@ -171,9 +171,9 @@ def _parse_level(line: str) -> int:
     return LEVELS.index(_LEVEL_ALIASES.get(word, word))
 
 
-def _place_lines(lines: Sequence[str], clock: LogClock) -> list[LineTime | None]:
+def _compute_line_times(lines: Sequence[str], clock: LogClock) -> list[LineTime | None]:
     times, previous = [], -math.inf
     for line in lines:
-        times.append(time := clock.place(line, previous))
+        times.append(time := clock.compute_line_time(line, previous))
         previous = previous if time is None else time.seconds
     return times

@@ -16,16 +16,16 @@ def read_logs(run: Run, focus: float | None) -> list[logs.Log]:
     seconds = float(history.time[-1]) / 1e9 if history is not None and len(history) else 0.0
     faults = list_injected_faults(history) if history is not None else []
 
-    def read_all(began: datetime | None) -> list[logs.Log]:
+    def read_logs_of_all_nodes(began: datetime | None) -> list[logs.Log]:
         return [
             logs.read(path, node, len(run.logs), began, seconds, [*list_skewed_periods(faults, node)], focus)
             for node, path in run.logs
         ]
 
-    found = read_all(run.start_time)
+    found = read_logs_of_all_nodes(run.start_time)
     is_unplaced = not any(at is not None for log in found for at in log.times)
     began = _find_virtual_start_time(run, found) if run.steps and is_unplaced else None
-    return found if began is None else read_all(began)
+    return found if began is None else read_logs_of_all_nodes(began)
 
 
 def _find_virtual_start_time(run: Run, found: list[logs.Log]) -> datetime | None:

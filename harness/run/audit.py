@@ -106,10 +106,10 @@ class FaultVerifier:
     async def _verify_process_states(self, kind: FaultKind, starts: bool, nodes: Collection[str]) -> None:
         cluster = self._cluster
         for node in nodes:
-            if kind.kills and starts and cluster.running(node):
+            if kind.kills and starts and cluster.is_process_running(node):
                 raise InjectionError(f"{node} is recorded as killed, but it runs")
             # A process that has crashed since its start is reported as a crash.
-            has_run = cluster.running(node) or any(
+            has_run = cluster.is_process_running(node) or any(
                 one.node == node and not one.expected for one in cluster.exits
             )
             # A fault at a system call may kill a process as soon as it has started.
@@ -118,7 +118,7 @@ class FaultVerifier:
                 raise InjectionError(f"{node} is recorded as started, but it does not run")
             if kind.pauses and self._probed is not None:
                 paused = await self._probed.is_paused(node)
-                if paused is not None and paused != starts and cluster.running(node):
+                if paused is not None and paused != starts and cluster.is_process_running(node):
                     recorded, found = ("paused", "runs") if starts else ("resumed", "is paused")
                     raise InjectionError(f"{node} is recorded as {recorded}, but it {found}")
 
@@ -201,7 +201,7 @@ class FaultVerifier:
 
         The other links cannot be tested, because a node without power neither sends nor receives.
         """
-        return {link for link in links if all(map(self._cluster.running, link))}
+        return {link for link in links if all(map(self._cluster.is_process_running, link))}
 
     def _new_probe_token(self) -> str:
         self._checks += 1

@@ -80,7 +80,7 @@ _TIMED = ("setup", "recovery", "no-success", "injection", "crowded")
 """The problems that a lack of time can cause."""
 
 
-def judge(
+def check_history_and_decide_outcome(
     history: History,
     checkers: Iterable[Checker],
     problems: Sequence[Problem | ProblemRecord],
@@ -92,8 +92,11 @@ def judge(
     violations and errors of the harness affect the outcome.
     """
     verdicts = [check(one, history, CHECK_TIMEOUT) for one in checkers]
-    problems = _drop_speed_unless_late(verdicts, problems, safety_only)
-    verdicts = [withdraw_if_excused(one, _drop_later_crashes(problems, one, history)) for one in verdicts]
+    problems = _filter_speed_problem(verdicts, problems, safety_only)
+    verdicts = [
+        downgrade_verdict_if_explained_by_problems(one, _drop_later_crashes(problems, one, history))
+        for one in verdicts
+    ]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
     counts = _count_outcomes(history)
     return Results(
@@ -111,7 +114,9 @@ def _drop_later_crashes(
     problems: Sequence[Problem | ProblemRecord], verdict: Verdict, history: History
 ) -> Sequence[Problem | ProblemRecord]:
     """Return the problems, without the crashes that came too late to explain the verdict's evidence."""
-    if "crash" not in _list_excuses(verdict) or all(problem.at is None for problem in problems):
+    if "crash" not in _list_problem_kinds_that_void_verdict(verdict) or all(
+        problem.at is None for problem in problems
+    ):
         return problems
     if not verdict.evidence or not all(evidence.operations for evidence in verdict.evidence):
         return problems
@@ -122,27 +127,27 @@ def _drop_later_crashes(
     return [problem for problem in problems if problem.at is None or problem.at <= latest]
 
 
-def _drop_speed_unless_late(
+def _filter_speed_problem(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> Sequence[Problem | ProblemRecord]:
     """Return the problems, without that of a higher speed unless the run fails after a missed time bound."""
     speed = [problem for problem in problems if problem.kind == "speed"][:1]
     others = [problem for problem in problems if problem.kind != "speed"]
-    is_late = any(problem.kind in _TIMED for problem in others) or any(map(_may_lack_time, verdicts))
+    is_late = any(problem.kind in _TIMED for problem in others) or any(map(_can_slowness_explain, verdicts))
     if speed and is_late and decide_outcome(verdicts, others, safety_only)[0] not in store.KEPT:
         return [*speed, *others]
     return others
 
 
-def _may_lack_time(verdict: Verdict) -> bool:
+def _can_slowness_explain(verdict: Verdict) -> bool:
     """Return whether a slow machine can explain the verdict: a late result, or nodes that did not serve."""
     if verdict.valid == "unknown":
         kinds = {evidence.kind for evidence in verdict.evidence}
         return verdict.outcome == "liveness" or "majority-unserved" in kinds
-    return "speed" in _list_excuses(verdict)
+    return "speed" in _list_problem_kinds_that_void_verdict(verdict)
 
 
-def _list_excuses(verdict: Verdict) -> Sequence[str]:
+def _list_problem_kinds_that_void_verdict(verdict: Verdict) -> Sequence[str]:
     """Return the kinds of problem after which the verdict's violations prove nothing."""
     if verdict.valid != "invalid":
         return ()
@@ -156,9 +161,11 @@ def needs_normal_speed(results: Results) -> bool:
     return "speed" in kinds and results.outcome not in store.FAILED
 
 
-def withdraw_if_excused(verdict: Verdict, problems: Sequence[Problem | ProblemRecord]) -> Verdict:
+def downgrade_verdict_if_explained_by_problems(
+    verdict: Verdict, problems: Sequence[Problem | ProblemRecord]
+) -> Verdict:
     """Return the verdict, or an `unknown` one with the same evidence if a problem explains its violations."""
-    excuses = _list_excuses(verdict)
+    excuses = _list_problem_kinds_that_void_verdict(verdict)
     for kind, reason in _EXCUSE_REASONS.items():
         if kind in excuses and any(problem.kind == kind for problem in problems):
             summary = f"This proves nothing, because {reason}: {verdict.summary}"
@@ -219,7 +226,9 @@ def check_and_write_results(
     An error while writing is added to the run's problems. A run that has already failed keeps its outcome. A
     run that passed becomes `unknown`.
     """
-    return write_results_and_report(directory, judge(history, checkers, problems, safety_only))
+    return write_results_and_report(
+        directory, check_history_and_decide_outcome(history, checkers, problems, safety_only)
+    )
 
 
 def write_results_and_report(directory: Path, results: Results) -> Results:
@@ -286,9 +295,9 @@ def check(checker: Checker, history: History, timeout: float) -> Verdict:
 
     # A thread that times out can be abandoned, and a daemon does not keep the process alive.
     thread = threading.Thread(target=run_checker, name=f"checker {checker.name}", daemon=True)
-    deadline = time.monotonic() + timeout - HEARD.seconds()
+    deadline = time.monotonic() + timeout - HEARD.get_compilation_seconds()
     thread.start()
-    while thread.is_alive() and (left := deadline + HEARD.seconds() - time.monotonic()) > 0:
+    while thread.is_alive() and (left := deadline + HEARD.get_compilation_seconds() - time.monotonic()) > 0:
         thread.join(left)
     return verdicts[0] if verdicts else _make_unknown_verdict(checker, f"no verdict within {timeout:g} s", "")
 

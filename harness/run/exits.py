@@ -31,7 +31,7 @@ class CrashTracker:
         for (node, status), count in crashes.items():
             times = f" {count} times" if count > 1 else ""
             line = format_log_tail(cluster, node, 1).strip()
-            if cluster.running(node) or sum(one.node == node for one in cluster.exits) > count:
+            if cluster.is_process_running(node) or sum(one.node == node for one in cluster.exits) > count:
                 line = self._last_lines.get((node, status), line)  # a later process has written since
-            message = f"{node} ended on its own{times}: {status} (log: {cluster.log(node)}) {line}"
+            message = f"{node} ended on its own{times}: {status} (log: {cluster.get_log_path(node)}) {line}"
             problems.add("crash", message, self._crashed_at.get((node, status)))

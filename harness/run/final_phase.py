@@ -19,7 +19,7 @@ FINAL_TIMEOUT = 30.0
 async def run_final_phase(test: Test, cluster: Cluster, driver: PhaseDriver) -> None:
     """Perform the workload's final operations, such as final reads, on every running node."""
     driver.begin_phase("final")
-    running = {node for node in test.nodes if cluster.running(node)}
+    running = {node for node in test.nodes if cluster.is_process_running(node)}
     await _run_final_operations(test, driver, build_final_operations(test, running))
     if (others := list_nodes_without_clients(test)) and not driver.problems.is_fatal():
         driver.interpreter.add_threads(others)

@@ -102,7 +102,9 @@ class FaultInjector:
                 str(error), self._collect_replay_data_for_current_operation()
             ) from error
         observed = {
-            "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
+            "restarted": [
+                node for node in cluster.nodes if node in started and cluster.is_process_running(node)
+            ],
             "lookups": self._environment.lookups.drain_recorded_lookups(),
             "unverified": unverified,
         }

@@ -43,6 +43,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from splitbrain._compat.renamed import accept_old_names
 from splitbrain.harness import store
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.history import UNSUPPORTED, Op
@@ -195,6 +196,7 @@ class _RunState:
             if isinstance(self.world, PackageInstallingWorld):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
+            accept_old_names(cluster, Cluster)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:
@@ -279,7 +281,7 @@ class _RunState:
         system = self.test.system
         try:
             async with asyncio.timeout(LEADER_SECONDS):
-                version = await system.version(cluster, self.test.options)
+                version = await system.fetch_running_version(cluster, self.test.options)
         except (Refused, Indeterminate, OSError):  # includes TimeoutError
             return
         except Exception as bug:  # a bug in the adapter

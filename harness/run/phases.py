@@ -22,7 +22,7 @@ from splitbrain.harness.test import Environment, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,
 )
-from splitbrain.harness.worlds.fast_loop import run_faster, stretch
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds, speed_up_running_loop
 
 NEMESIS_TIMEOUT = 60.0
 """Seconds after which a fault counts as not injected."""
@@ -70,7 +70,7 @@ class PhaseRunner:
             cluster,
             test.system,
             test.options,
-            test.random("nemesis"),
+            test.make_random_generator("nemesis"),
             lookups=LeaderLookupRecorder(recorder.now),
         )
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
@@ -81,7 +81,7 @@ class PhaseRunner:
         `on_start` is called at the history's time zero.
         """
         await self.injector.prepare_link_verification()
-        with run_faster(self.test.options.speed):
+        with speed_up_running_loop(self.test.options.speed):
             self.driver.recorder.reset_clock()
             on_start()
             await self._run_and_close_clients()
@@ -211,7 +211,7 @@ class PhaseRunner:
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:
             return await self._compare_replicas()
-        value = await self.injector.inject(operation, stretch(NEMESIS_TIMEOUT))
+        value = await self.injector.inject(operation, convert_real_to_loop_seconds(NEMESIS_TIMEOUT))
         if self.reducing:
             self.left_out |= frozenset(value["nodes"])
         if self.test.script is None and isinstance(value, dict) and "moment" in value:
@@ -219,12 +219,12 @@ class PhaseRunner:
         return value
 
     async def _compare_replicas(self) -> Any:
-        """Compare the nodes' copies of the data, retrying for up to the system's `recovery_bound` until they
-        agree.
+        """Compare the nodes' copies of the data, retrying for up to the system's `get_max_recovery_seconds`
+        until they agree.
         """
         system, options = self.test.system, self.test.options
         assert isinstance(system, Replicated)
-        bound = stretch(system.recovery_bound(options))
+        bound = convert_real_to_loop_seconds(system.get_max_recovery_seconds(options))
         if self.crowding is not None:
             self.crowding.start_measuring_load()
         waited = 0.0

@@ -149,7 +149,9 @@ def show_compilation_progress(name: str, file: TextIO) -> Iterator[None]:
     def render_compilation_status() -> Text:
         if not HEARD.waits():
             return Text()
-        return Text(f"{name}  compiling kernels: {done()} done, {HEARD.seconds():.0f} s", no_wrap=True)
+        return Text(
+            f"{name}  compiling kernels: {done()} done, {HEARD.get_compilation_seconds():.0f} s", no_wrap=True
+        )
 
     def print_status_periodically() -> None:
         while not over.wait(_PLAIN_SECONDS):

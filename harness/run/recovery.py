@@ -62,15 +62,15 @@ class RecoveryPhase:
         operations.
 
         Recovery needs three things: every node with a client has served a request, the task `settling` has
-        finished, and the workload's `recovery_seconds` have passed. If that takes longer than the system's
-        `recovery_bound`, add a problem to the run.
+        finished, and the workload's `get_seconds_to_run_after_heal` have passed. If that takes longer than
+        the system's `get_max_recovery_seconds`, add a problem to the run.
         """
         test = self.test
         healed = self.driver.now()
         lasting = (
             0
             if self.problems.has_kind("interrupted")
-            else gen.nanoseconds(test.workload.recovery_seconds(test))
+            else gen.nanoseconds(test.workload.get_seconds_to_run_after_heal(test))
         )
         silent = {test.get_node_of_thread(thread) for thread in range(test.concurrency)} - self.left_out
 
@@ -91,7 +91,7 @@ class RecoveryPhase:
             return event.time >= max(earliest, max(free, settling.result()) + lasting)
 
         # The operation that shows the recovery may itself take as long as an operation may.
-        bound = test.system.recovery_bound(test.options) + test.operation_timeout
+        bound = test.system.get_max_recovery_seconds(test.options) + test.operation_timeout
         deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
 
         def has_recovered_after_probe(event: Op) -> bool:
@@ -116,7 +116,7 @@ class RecoveryPhase:
         quiet = (
             test.script is None
             and bool(self.driver.recorder.counts)
-            and test.random("quiet").random() < QUIET
+            and test.make_random_generator("quiet").random() < QUIET
         )
         if quiet and silent:
             await probe_unrecovered_nodes()
@@ -126,7 +126,7 @@ class RecoveryPhase:
             if not silent:
                 deadline = max(deadline, free + lasting)
         left = await self.driver.run_generator(clients, deadline=deadline, stop_when=has_recovered)
-        promised = healed + gen.nanoseconds(test.system.recovery_bound(test.options))
+        promised = healed + gen.nanoseconds(test.system.get_max_recovery_seconds(test.options))
         unasked = any(answered.get(node, 0) < promised for node in silent)
         if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
             if unasked or not script.healed_ns:
@@ -169,7 +169,7 @@ class RecoveryPhase:
         has_timed_out = self.driver.now() >= deadline and not self.problems.has_kind("interrupted")
         if self.crowding is None or not has_timed_out:
             return False
-        has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
+        has_crashed = not all(map(self.cluster.is_process_running, set(self.test.nodes) - self.left_out))
         return not has_crashed and self.crowding.should_extend_timeout()
 
     def _was_last_wait_saturated(self) -> bool:
@@ -178,7 +178,7 @@ class RecoveryPhase:
     def _add_recovery_problem(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
-        system, bound = self.test.system.name, self.test.system.recovery_bound(self.test.options)
+        system, bound = self.test.system.name, self.test.system.get_max_recovery_seconds(self.test.options)
         self.problems.add(
             "recovery",
             f"{what} in the {seconds:.1f} s after the last heal{without}; {system} promises {bound:g} s",

@@ -15,7 +15,7 @@ from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Options, Replicated
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import Cluster
-from splitbrain.harness.worlds.fast_loop import stretch
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 
 DIFFERENCES_MAX = 20
 """The number of differing keys that are recorded. The rest are only counted."""
@@ -50,7 +50,7 @@ async def compare_replicas(
             node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent
         ) -> None:
             try:
-                async with asyncio.timeout(stretch(_READ_TIMEOUT_SECONDS)):
+                async with asyncio.timeout(convert_real_to_loop_seconds(_READ_TIMEOUT_SECONDS)):
                     copies[node] = await system.read_local_replica(cluster, options, node)
             except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
                 silent[node] = str(error) or type(error).__name__
@@ -66,7 +66,7 @@ async def compare_replicas(
         known = [{node: copies[node] for node in home if node in copies} for home in homes]
         differing = {key: had for home in known for key, had in find_differences(home).items()}
         # Do not wait for a node whose process has exited.
-        awaited = differing or any(cluster.running(node) for node in silent)
+        awaited = differing or any(cluster.is_process_running(node) for node in silent)
         if not awaited or waited >= seconds:
             return {
                 "nodes": [node for node in nodes if node in copies],

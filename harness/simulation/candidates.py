@@ -64,25 +64,34 @@ def list_first_candidates(
     is_seen_late = not recorded or seen > recorded[-1].at
     suspects = (until_loss, before) if is_seen_late else (before, until_loss)
 
-    def build_window(kept: Sequence[int]) -> Scenario:
-        window = keep_faults(steps, kept)
+    def build_scenario_with_faults(kept: Sequence[int]) -> Scenario:
+        window = select_steps_of_faults(steps, kept)
         if window:
             ended = recorded[kept[0]].at + compute_round_seconds(window[1:])
             lag = seen - ended if kept[-1] == before[-1] and not is_seen_late else 0.0
             rest = min(max(steps[kept[0]].after, lag, _REST_SECONDS_MIN), _REST_SECONDS_MAX)
             window[0] = replace(window[0], after=round_seconds(rest))
-        return _set_steps(replace(base, time_limit=_choose_time_limit(window, base.speed)), window)
+        return _copy_with_steps(replace(base, time_limit=_choose_time_limit(window, base.speed)), window)
 
-    windows = [build_window(faults[-count:]) for count in _WINDOWS for faults in suspects]
+    windows = [build_scenario_with_faults(faults[-count:]) for count in _WINDOWS for faults in suspects]
     kinds = {parse_fault_name(steps[position].f): position for position in suspects[0]}
-    alone = [build_window([position]) for position in sorted(kinds.values(), reverse=True)]
-    everything = _set_steps(base, keep_faults(steps, before))
-    by_the_clock = _set_steps(base, [replace(step, leader=None) for step in steps])
-    tiles = [build_window(before[max(0, end - 3) : end]) for end in range(len(before) - 2, 0, -2)]
+    alone = [build_scenario_with_faults([position]) for position in sorted(kinds.values(), reverse=True)]
+    everything = _copy_with_steps(base, select_steps_of_faults(steps, before))
+    by_the_clock = _copy_with_steps(base, [replace(step, leader=None) for step in steps])
+    tiles = [
+        build_scenario_with_faults(before[max(0, end - 3) : end]) for end in range(len(before) - 2, 0, -2)
+    ]
     # A fault that was lucky may never be lucky again, so harsher variants cannot wait for a first failure.
-    harsher = [*_kill_at_held_calls(windows[0]), *_raise_load(windows[2]), *_raise_load(build_window([]))]
-    harsher += [*_aim_faults(windows[0]), *_shorten_waits(windows[2])]
-    nearest, others = windows[:4], [build_window([]), *windows[4:], *alone, *harsher, by_the_clock]
+    harsher = [
+        *_kill_at_held_calls(windows[0]),
+        *_increase_client_load(windows[2]),
+        *_increase_client_load(build_scenario_with_faults([])),
+    ]
+    harsher += [*_aim_faults_at_leader(windows[0]), *_shorten_waits(windows[2])]
+    nearest, others = (
+        windows[:4],
+        [build_scenario_with_faults([]), *windows[4:], *alone, *harsher, by_the_clock],
+    )
     if not recorded or began > recorded[-1].at:  # it showed only at the end, so any fault may be the cause
         return _deduplicate([everything, windows[4], *tiles[:_TILES_MAX], *nearest, *others])
     return _deduplicate([*nearest, everything, *others, *tiles[:_TILES_MAX]])
@@ -91,8 +100,15 @@ def list_first_candidates(
 def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
     """Return the scripts that differ from `best` in one way, grouped by the name of that way."""
     ways = (
-        *(_drop_faults, _raise_load, _aim_faults, _shorten_waits, _narrow_delays, _kill_at_held_calls),
-        *(_drop_nodes, _shorten_trial, _drop_victims, _allow_more_time),
+        *(
+            _drop_faults,
+            _increase_client_load,
+            _aim_faults_at_leader,
+            _shorten_waits,
+            _narrow_delays,
+            _kill_at_held_calls,
+        ),
+        *(_drop_nodes, _shorten_trial, _drop_victims, _lengthen_trial_and_rest),
     )
     return {way.__name__: _deduplicate([one for one in way(best) if one != best]) for way in ways}
 
@@ -102,7 +118,7 @@ def compute_round_seconds(steps: Sequence[ScriptStep]) -> float:
     return sum(step.after + step.delay for step in steps)
 
 
-def keep_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
+def select_steps_of_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
     """Return the starts at the positions `kept`, with their stops.
 
     The faults keep their lengths and their overlaps. The time in which only other faults lasted is removed.
@@ -127,7 +143,7 @@ def _choose_time_limit(steps: Sequence[ScriptStep], speed: int) -> float:
     )
 
 
-def _set_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
+def _copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
     """Return the scenario with these steps, and with time for at least one round of them."""
     script = FaultScript(get_script(scenario).symptom, list(steps))
     seconds = max(scenario.time_limit, math.ceil(compute_round_seconds(steps) + 1))
@@ -137,7 +153,7 @@ def _set_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
 def _replace_step(scenario: Scenario, position: int, **fields: Any) -> Scenario:
     steps = list(get_script(scenario).steps)
     steps[position] = replace(steps[position], **fields)
-    return _set_steps(scenario, steps)
+    return _copy_with_steps(scenario, steps)
 
 
 def _deduplicate(scenarios: Sequence[Scenario]) -> list[Scenario]:
@@ -161,13 +177,13 @@ def _drop_faults(best: Scenario) -> Iterator[Scenario]:
         choices += [starts[:first] + starts[first + size :] for first in range(0, len(starts), size)]
     of_full_length = []
     for kept in sorted([[], *choices] if starts else [], key=len):
-        fewer = keep_faults(steps, kept)
+        fewer = select_steps_of_faults(steps, kept)
         if fewer:  # the cluster still needs its rest between two rounds
             fewer[0] = replace(fewer[0], after=max(steps[0].after, fewer[0].after))
-        yield _set_steps(
+        yield _copy_with_steps(
             replace(best, time_limit=min(best.time_limit, _choose_time_limit(fewer, best.speed))), fewer
         )
-        of_full_length.append(_set_steps(best, fewer))
+        of_full_length.append(_copy_with_steps(best, fewer))
     yield from of_full_length
 
 
@@ -190,7 +206,7 @@ def _drop_nodes(best: Scenario) -> Iterator[Scenario]:
         smaller = [_restrict_step(step, new, set(names) - set(kept)) for step in steps]
         if all(_has_target(step) for step in smaller if is_fault_start(step.f)):
             servers = max(1, sum(names.index(name) < best.servers for name in kept))
-            yield _set_steps(replace(best, nodes=count, servers=servers), smaller)
+            yield _copy_with_steps(replace(best, nodes=count, servers=servers), smaller)
 
 
 def _restrict_step(step: ScriptStep, new: dict[str, str], gone: Collection[str]) -> ScriptStep:
@@ -201,9 +217,9 @@ def _restrict_step(step: ScriptStep, new: dict[str, str], gone: Collection[str])
 def _remove_nodes(value: Any, gone: Collection[str]) -> Any:
     """Return a copy of a fault's value without the nodes `gone` and their links."""
 
-    def is_gone(item: Any) -> bool:
+    def mentions_removed_node(item: Any) -> bool:
         return (
-            any(map(is_gone, item))
+            any(map(mentions_removed_node, item))
             if isinstance(item, list | tuple)
             else isinstance(item, str) and item in gone
         )
@@ -215,7 +231,11 @@ def _remove_nodes(value: Any, gone: Collection[str]) -> Any:
             for key, item in kept
             if not (isinstance(item, str) and item in gone)
         }
-    return [item for item in value if not is_gone(item)] if isinstance(value, list | tuple) else value
+    return (
+        [item for item in value if not mentions_removed_node(item)]
+        if isinstance(value, list | tuple)
+        else value
+    )
 
 
 def _has_target(step: ScriptStep) -> bool:
@@ -224,7 +244,7 @@ def _has_target(step: ScriptStep) -> bool:
 
 def _shorten_trial(best: Scenario) -> Iterator[Scenario]:
     seconds = max(_TRIAL_SECONDS_MIN, float(math.ceil(best.time_limit / 2)))
-    yield _set_steps(replace(best, time_limit=min(seconds, best.time_limit)), get_script(best).steps)
+    yield _copy_with_steps(replace(best, time_limit=min(seconds, best.time_limit)), get_script(best).steps)
 
 
 def _drop_victims(best: Scenario) -> Iterator[Scenario]:
@@ -239,7 +259,7 @@ def _drop_victims(best: Scenario) -> Iterator[Scenario]:
 # --- Harsher ------------------------------------------------------------------------------------------------
 
 
-def _raise_load(best: Scenario) -> Iterator[Scenario]:
+def _increase_client_load(best: Scenario) -> Iterator[Scenario]:
     clients = 2 * best.concurrency if 2 * best.concurrency <= _CLIENTS_MAX else best.concurrency
     yield replace(best, rate=max(best.rate, min(3 * best.rate, _RATE_MAX / best.speed)), concurrency=clients)
 
@@ -249,7 +269,7 @@ def _shorten_waits(best: Scenario) -> Iterator[Scenario]:
     steps = get_script(best).steps
     long = [position for position, step in enumerate(steps) if step.after > _REST_SECONDS_MIN]
     for shortened in (long, *([one] for one in sorted(long, key=lambda one: -steps[one].after)[:2])):
-        yield _set_steps(
+        yield _copy_with_steps(
             best,
             [
                 replace(step, after=round_seconds(step.after / 3)) if position in shortened else step
@@ -258,7 +278,7 @@ def _shorten_waits(best: Scenario) -> Iterator[Scenario]:
         )
 
 
-def _aim_faults(best: Scenario) -> Iterator[Scenario]:
+def _aim_faults_at_leader(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with one fault aimed at the leader, which it may have hit by luck."""
     for position, step in enumerate(get_script(best).steps):
         if len(step.victims) == 1 and step.logger is None and best.nodes > 1:
@@ -284,8 +304,13 @@ def _kill_at_held_calls(best: Scenario) -> Iterator[Scenario]:
     steps = get_script(best).steps
     kills = [position for position, step in enumerate(steps) if parse_fault_name(step.f) == KILL.name]
     for before, start, stop in zip([None, *kills], kills, kills[1:], strict=False):
-        is_alone = before is None or steps[before].f == KILL.stop  # a stop restarts every dead node
-        if not is_alone or (steps[start].f, steps[stop].f) != (KILL.start, KILL.stop):
+        is_alone = (
+            before is None or steps[before].f == KILL.stop_operation_name
+        )  # a stop restarts every dead node
+        if not is_alone or (steps[start].f, steps[stop].f) != (
+            KILL.start_operation_name,
+            KILL.stop_operation_name,
+        ):
             continue
         seconds = round_seconds(compute_round_seconds(steps[start + 1 : stop + 1]))
         for call in ("write", "sync"):
@@ -298,12 +323,14 @@ def _kill_at_held_calls(best: Scenario) -> Iterator[Scenario]:
             }
             value = {"nodes": steps[start].victims, **fault, "boot": seconds}
             precise = list(steps)
-            precise[start] = replace(steps[start], f=SYSCALL.start, value=value)
-            precise[stop] = ScriptStep(max(steps[stop].after, _ARMED_SECONDS_MIN), SYSCALL.stop)
-            yield _set_steps(best, precise)
+            precise[start] = replace(steps[start], f=SYSCALL.start_operation_name, value=value)
+            precise[stop] = ScriptStep(
+                max(steps[stop].after, _ARMED_SECONDS_MIN), SYSCALL.stop_operation_name
+            )
+            yield _copy_with_steps(best, precise)
 
 
-def _allow_more_time(best: Scenario) -> Iterator[Scenario]:
+def _lengthen_trial_and_rest(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with a longer trial, and with a longer rest in which the cluster can recover."""
     steps = get_script(best).steps
     yield replace(

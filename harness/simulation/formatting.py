@@ -130,7 +130,7 @@ def format_as_pytest_test(scenario: Scenario) -> str:
             fields.append(f"        {name_of_field}={value!r},")
     body = "\n".join(fields)
     return ("from splitbrain.harness.systems.lookups import Lookup\n" if scenario.lookups else "") + (
-        "from splitbrain.harness.simulation.scenario import Departed, Fault, Scenario, simulate\n"
+        "from splitbrain.harness.simulation.scenario import Fault, RecordedEventFault, Scenario, simulate\n"
         "from splitbrain.harness.simulation.script import Invocation\n\n\n"
         f"def test_{name}() -> None:\n"
         f"    # {make_printable(scenario.failure or 'no failure')}\n"
@@ -148,7 +148,12 @@ def to_python_identifier(text: str) -> str:
     return re.sub(r"\W+", "_", allowed).strip("_")
 
 
-_TYPES = {"operations": "Invocation", "faults": "Fault", "departures": "Departed", "lookups": "Lookup"}
+_TYPES = {
+    "operations": "Invocation",
+    "faults": "Fault",
+    "departures": "RecordedEventFault",
+    "lookups": "Lookup",
+}
 
 
 def _format_constructor_calls(field: str, values: list[list[Any]]) -> str:

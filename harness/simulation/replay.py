@@ -52,7 +52,7 @@ def replay(
     directory = store.create_run_directory(root, scenario.build_test_record(world_name).name).resolve()
     with store.hold_run_lock(directory):
         results = _run_and_check(scenario, world_name, test, world, directory, trusted)
-    index.refresh(directory.parents[1], sys.stderr)
+    index.update_or_print_error(directory.parents[1], sys.stderr)
     return directory, results, [*notes, describe_replay_outcome(scenario, results)]
 
 

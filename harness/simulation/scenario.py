@@ -37,7 +37,10 @@ from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
-from splitbrain.harness.run.checking import is_unknown_due_to_unresponsive_nodes, judge
+from splitbrain.harness.run.checking import (
+    check_history_and_decide_outcome,
+    is_unknown_due_to_unresponsive_nodes,
+)
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep, find_invalid_roles
@@ -84,7 +87,7 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
         return parse_fault_name(self.f)
 
 
-class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class RecordedEventFault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A small fault that the simulator injects into one event, such as dropping a packet or delaying a disk
     sync.
 
@@ -137,7 +140,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The earliest time at which the nodes in `left_out` are restarted."""
     operations: list[Invocation] = msgspec.field(default_factory=list)
     faults: list[Fault] = msgspec.field(default_factory=list)
-    departures: list[Departed] = msgspec.field(default_factory=list)
+    departures: list[RecordedEventFault] = msgspec.field(default_factory=list)
     lookups: list[Lookup] = msgspec.field(default_factory=list)
     script: FaultScript | None = None
     """The faults to repeat while the workload generates operations at `rate`. It replaces all the lists."""
@@ -194,7 +197,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             Operation(fault.f, fault.value, time=nanoseconds(fault.at))
             for fault in sorted(self.faults, key=attrgetter("at"))
         ]
-        core = Operation(KILL.start, {"nodes": self.left_out}) if self.left_out else None
+        core = Operation(KILL.start_operation_name, {"nodes": self.left_out}) if self.left_out else None
         return replace(
             test,
             script=Script(
@@ -389,7 +392,7 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
     operations = getattr(registry.create_system(scenario.system), "operations", ())
     faults: list[Fault | ScriptStep] = [*scenario.faults, *(scenario.script.steps if scenario.script else ())]
     for fault in faults:
-        if fault.f == MAINTENANCE.start and operations:
+        if fault.f == MAINTENANCE.start_operation_name and operations:
             # The adapter gets this text, and may put it into a command.
             named = fault.value.get("condition") if isinstance(fault.value, dict) else fault.value
             named = named[-1] if isinstance(named, list) and named else named
@@ -442,7 +445,7 @@ class RunResult:
         return next((evidence for verdict in named for evidence in verdict.evidence), None)
 
     @property
-    def reason(self) -> tuple[str | None, object]:
+    def failure_key(self) -> tuple[str | None, object]:
         """A key that is equal for two runs that failed for the same reason.
 
         It is more specific than `self.failure`. For example, it differs for a stale read and a lost write,
@@ -528,7 +531,9 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
             raise KeyboardInterrupt
         # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
-    results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
+    results = check_history_and_decide_outcome(
+        history, build_in_process_checkers(test), problems, test.nemesis.safety_only
+    )
     shown = compute_failure_signature(results, test.nemesis.safety_only)
     return RunResult(
         results, shown, build_scenario_from_run(record, test, history, phases, world, shown), history
@@ -591,7 +596,7 @@ def build_scenario_from_run(
         faults=[Fault(at_ns / 1e9, f, value) for at_ns, f, value in faults],
         lookups=[*(test.script.lookups if test.script else ()), *extract_leader_lookups(history)],
         departures=[
-            Departed(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
+            RecordedEventFault(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
             for (place, number), departure in departures.items()
         ],
     )
@@ -602,3 +607,4 @@ Played = RunResult
 Simulated = SimulatedRun
 shown_by = compute_failure_signature
 spell_out = build_scenario_from_run
+Departed = RecordedEventFault

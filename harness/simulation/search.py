@@ -96,7 +96,7 @@ class Candidate:
     running: int = 0
 
     @property
-    def measured(self) -> Scenario:
+    def scenario_with_trial_counts(self) -> Scenario:
         """The scenario, with the counts of its trials."""
         script = msgspec.structs.replace(get_script(self.scenario), runs=self.runs, failures=self.failures)
         return msgspec.structs.replace(self.scenario, script=script)
@@ -142,12 +142,14 @@ class ScriptSearch:
 
     def is_reliable(self) -> bool:
         """Return whether nine of ten replays of the best script are expected to fail."""
-        return self.best is not None and self._estimate_yield(self.best) >= math.log(10)
+        return self.best is not None and self._estimate_failures_per_replay(self.best) >= math.log(10)
 
-    def choose(self, seconds_left: float = math.inf, *, only_best: bool = False) -> Scenario | None:
+    def choose_next_script(
+        self, seconds_left: float = math.inf, *, only_best: bool = False
+    ) -> Scenario | None:
         """Return the script for the next trial, or None if no useful trial fits into `seconds_left`."""
         best, self._chosen = self.best, self._chosen + 1
-        options = [] if only_best and best else self._list_challengers()
+        options = [] if only_best and best else self._list_undecided_candidates()
         if best is not None and best.runs + best.running < MEASURING_RUNS * self._turn:
             is_short = len(get_script(best.scenario).faults) <= FAULTS_MAX
             is_unconfirmed = best.failures < 2 and best.runs < 3 and not best.running
@@ -159,8 +161,8 @@ class ScriptSearch:
                 return candidate.scenario
         return None
 
-    def record(self, trial: Trial) -> None:
-        """Count a trial of a script that `choose` returned. Raises TrialsCannotRun."""
+    def record_trial(self, trial: Trial) -> None:
+        """Count a trial of a script that `choose_next_script` returned. Raises TrialsCannotRun."""
         candidate = self._find_candidate(trial.scenario)
         candidate.running -= 1
         candidate.runs += 1
@@ -192,7 +194,7 @@ class ScriptSearch:
         key = msgspec.json.encode(scenario)
         return self._candidates.setdefault(key, Candidate(scenario, compute_cost(scenario), family))
 
-    def _list_challengers(self) -> list[Candidate]:
+    def _list_undecided_candidates(self) -> list[Candidate]:
         """Return the candidates whose tests are undecided, the most promising first."""
         failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
         rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
@@ -203,13 +205,13 @@ class ScriptSearch:
                 break
             self._turn += 1
 
-        def rank(one: Candidate) -> tuple[int, float]:
+        def compute_sort_key(one: Candidate) -> tuple[int, float]:
             if one.failures and 2 * one.failures >= one.runs and one.running < 2:
                 return -1, -self._compute_score(one)
             misses = self._misses[one.family] + 3 * (one.runs - 3 * one.failures)
             return one.running, self._queue.get(one, 0.0) + misses / 2
 
-        return sorted((one for one in undecided if one.running < 3), key=rank)
+        return sorted((one for one in undecided if one.running < 3), key=compute_sort_key)
 
     def _is_undecided(self, candidate: Candidate, needed: float) -> bool:
         """Test the hypothesis that the candidate fails with probability `needed`, against a third of that."""
@@ -231,12 +233,12 @@ class ScriptSearch:
         spare = max(0.0, REPLAY_SECONDS - candidate.scenario.real_seconds)
         return max(1.0, 0.5 + spare / self.estimate_trial_seconds(candidate.scenario))  # whole runs only
 
-    def _estimate_yield(self, candidate: Candidate) -> float:
+    def _estimate_failures_per_replay(self, candidate: Candidate) -> float:
         probability = min(candidate.failures / (candidate.runs + 1), _PROBABILITY_MAX)
         return min(-math.log(1 - probability) * self._count_runs_per_replay(candidate), _YIELD_MAX)
 
     def _compute_score(self, candidate: Candidate) -> float:
-        return math.log(self._estimate_yield(candidate)) - candidate.cost
+        return math.log(self._estimate_failures_per_replay(candidate)) - candidate.cost
 
 
 def run_search(
@@ -254,7 +256,7 @@ def run_search(
     while (left := deadline - runner.now()) > 0:
         is_late = search.is_reliable() and left < _MEASURING_SHARE * budget_seconds
         while running < runner.slots and len(search.trials) + running != trials_max:
-            if (scenario := search.choose(left, only_best=is_late)) is None:
+            if (scenario := search.choose_next_script(left, only_best=is_late)) is None:
                 break
             runner.start(scenario)
             running += 1
@@ -263,5 +265,5 @@ def run_search(
         ended = runner.wait(min(left, 1.0))
         running -= len(ended)
         for trial in ended:
-            search.record(trial)
+            search.record_trial(trial)
         on_progress(ended)

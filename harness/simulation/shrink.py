@@ -2,8 +2,9 @@
 
 Rules
 -----
-1. A candidate is accepted only if it fails for the same reason (`RunResult.reason`). Any other failure is a
-   different bug. An allowed anomaly can be shrunk too: the shortest path to a stale read explains it best.
+1. A candidate is accepted only if it fails for the same reason (`RunResult.failure_key`). Any other failure
+   is a different bug. An allowed anomaly can be shrunk too: the shortest path to a stale read explains it
+   best.
 2. The passes and their order are deterministic, so a scenario always shrinks to the same result. The budget
    is a number of runs, not of seconds.
 3. When a candidate is accepted, departures that its run never reached are removed at once.
@@ -102,7 +103,7 @@ class Shrinker:
             played = run_scenario(candidate)
         except (ValueError, KeyError):  # the candidate is not a valid scenario
             return None
-        return played if played.reason == self.played.reason else None
+        return played if played.failure_key == self.played.failure_key else None
 
     def try_replacing_fields(self, **fields: Any) -> bool:
         """Run a copy of the best scenario so far, with the field values given as keyword arguments.

@@ -60,7 +60,7 @@ def scenarios(
         if kind.cuts:
             others = [name for name in names if name not in group]
             value = {"cut": [[a, b] for a in group for b in others] + [[b, a] for a in group for b in others]}
-        faults += [Fault(begin, kind.start, value), Fault(end, kind.stop)]
+        faults += [Fault(begin, kind.start_operation_name, value), Fault(end, kind.stop_operation_name)]
     return Scenario(
         workload="register",
         reads=reads,

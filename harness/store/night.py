@@ -71,7 +71,7 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Those of `HuntRecord.events` that a node logged."""
 
     @property
-    def cause(self) -> str:
+    def first_symptom(self) -> str:
         """The name of the run's first failure, which is assumed to have caused any others; "" if it
         passed."""
         return next(iter(self.symptoms), "")

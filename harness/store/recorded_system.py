@@ -27,10 +27,10 @@ class RecordedSystem(System):
     def membership_bounds(self, options: Options) -> MembershipBounds | None:
         return self._said.membership
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return self._said.fault_seconds
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return self._said.recovery_bound
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:

@@ -72,7 +72,7 @@ class Promise:
 
     def _execute_run(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
-        from splitbrain.harness.execution import execute
+        from splitbrain.harness.execution import execute_run
 
         options = self._config.option
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
@@ -80,7 +80,7 @@ class Promise:
             # Release stdin too: a cluster that is kept for inspection waits for Enter.
             capture.suspend_global_capture(in_=True)
             sys.stdout.write("\n")
-            return execute(
+            return execute_run(
                 self._record,
                 self._test,
                 resolve.build_world(options),
@@ -130,13 +130,13 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
     from splitbrain.harness import store
-    from splitbrain.harness.execution import reset_speed
+    from splitbrain.harness.execution import copy_record_at_normal_speed
     from splitbrain.harness.report.formatting import remove_quoted_evidence
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
 
     if record.speed != 1:  # the failure may be that of its repetition at normal speed
         with suppress(store.StoreError, FileNotFoundError):
-            record = record if store.read_test(directory).speed != 1 else reset_speed(record)
+            record = record if store.read_test(directory).speed != 1 else copy_record_at_normal_speed(record)
     lines = [f"{record.name}: {results.outcome}: {remove_quoted_evidence(results.summary, results.verdicts)}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add

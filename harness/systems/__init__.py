@@ -72,7 +72,7 @@ class Options:
     """How many times as fast the cluster's time passes (`--speed`). During the operations, so does the event
     loop's."""
 
-    def datacenter(self, node: str) -> str:
+    def get_datacenter_of(self, node: str) -> str:
         """Return the name of the node's datacenter: "dc1", "dc2", and so on."""
         return f"dc{self.nodes.index(node) * self.datacenters // len(self.nodes) + 1}"
 
@@ -107,7 +107,7 @@ class Options:
         return {
             (sender, receiver): shape
             for sender, receiver in permutations(self.nodes, 2)
-            if self.datacenter(sender) != self.datacenter(receiver)
+            if self.get_datacenter_of(sender) != self.get_datacenter_of(receiver)
         }
 
     # The names of earlier releases.
@@ -115,6 +115,7 @@ class Options:
     apart = split_by_datacenter
     upgraded = apply_upgrade
     distances = compute_wan_latencies
+    datacenter = get_datacenter_of
 
 
 def is_setting(text: str) -> bool:
@@ -250,8 +251,8 @@ class Promise:
 class System(Protocol, metaclass=KeepsOldNames):
     """An adapter for a system under test.
 
-    Subclass it, set `name`, and implement `promises`, `start` and `recovery_bound`. Most workloads also need
-    `open_key_value_client`. The other members have defaults.
+    Subclass it, set `name`, and implement `promises`, `start` and `get_max_recovery_seconds`. Most workloads
+    also need `open_key_value_client`. The other members have defaults.
 
     A run calls `install` and `start` for each node, then `join_nodes_into_cluster` and `await_ready`. After a
     fault has killed a node, it calls `start` again. The methods reach the nodes only through `cluster`, so
@@ -349,14 +350,14 @@ class System(Protocol, metaclass=KeepsOldNames):
 
         await await_nodes(cluster, timeout, explain_not_ready)
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         """Return the version that the running system reports, or "" (the default) if it reports none.
 
-        It is called once, when the cluster is ready. It may raise the same exceptions as `leader`.
+        It is called once, when the cluster is ready. It may raise the same exceptions as `fetch_leader_node`.
         """
         return ""
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the current leader, or None (the default) if there is none. Faults use it to pick their
         target.
 
@@ -384,7 +385,7 @@ class System(Protocol, metaclass=KeepsOldNames):
         """Return the time bounds of the system's gossip membership, or None (the default) if it has none."""
         return None
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         """Return how many seconds a fault should last, so that the system can fail over and serve some
         requests.
 
@@ -403,7 +404,7 @@ class System(Protocol, metaclass=KeepsOldNames):
         return True
 
     @abstractmethod
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         """Return how many seconds the system may take to recover once the last fault is healed. After that
         time, operations must succeed on every node."""
         ...
@@ -513,7 +514,7 @@ Operated = Maintainable
 class Replicated(Protocol, metaclass=KeepsOldNames):
     """An optional interface of a `System` whose nodes can each return their local copy of the data.
 
-    At the end of a run, the copies must become equal within `recovery_bound`, or the run fails.
+    At the end of a run, the copies must become equal within `get_max_recovery_seconds`, or the run fails.
     """
 
     def list_replica_nodes(self, options: Options) -> Sequence[str]:
@@ -531,7 +532,8 @@ class Replicated(Protocol, metaclass=KeepsOldNames):
 
 
 LEADER_SECONDS = 2.0
-"""The timeout of `System.leader`. It is short because faults are short, and a retry may succeed."""
+"""The timeout of `System.fetch_leader_node`. It is short because faults are short, and a retry may
+succeed."""
 
 
 async def ask_for_leader(system: System, cluster: Cluster, options: Options) -> str | None:
@@ -540,9 +542,10 @@ async def ask_for_leader(system: System, cluster: Cluster, options: Options) -> 
 
     Any other exception indicates a bug in the adapter, and propagates.
     """
+    accept_old_names(system, System)
     try:
         async with asyncio.timeout(LEADER_SECONDS):
-            return await system.leader(cluster, options)
+            return await system.fetch_leader_node(cluster, options)
     except (Refused, Indeterminate, OSError):  # TimeoutError is an OSError
         return None
 
@@ -557,11 +560,12 @@ async def await_nodes(
 
     Raises SetupError, with the end of its log, if a node exits or is not ready after `timeout` seconds.
     """
+    accept_old_names(cluster, Cluster)
     waiting = dict.fromkeys(cluster.nodes, "it does not answer")
 
     async def await_node(node: str) -> None:
         while True:
-            if not cluster.running(node):
+            if not cluster.is_process_running(node):
                 how = next((record.status for record in reversed(cluster.exits) if record.node == node), "")
                 raise SetupError(f"{node} ended by itself: {how}\n{format_log_tail(cluster, node)}")
             try:
@@ -596,8 +600,9 @@ _LOG_LINE_MAX = 400
 
 def format_log_tail(cluster: Cluster, node: str, lines: int = 15) -> str:
     """Return the last lines of a node's log, formatted for an error message."""
+    accept_old_names(cluster, Cluster)
     try:
-        text = cluster.log(node).read_text(errors="replace")
+        text = cluster.get_log_path(node).read_text(errors="replace")
     except OSError as error:
         return f"(no log: {error})"
     return "".join(

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import Disconnected as Disconnected
 from splitbrain.harness.errors import Indeterminate as Indeterminate
 from splitbrain.harness.errors import Refused as Refused
@@ -99,7 +100,7 @@ class Watching(Protocol):
 
 
 @runtime_checkable
-class Revisioned(Protocol):
+class Revisioned(Protocol, metaclass=KeepsOldNames):
     """A client for the workload `revisions`. Its store keeps past versions and streams changes, as etcd does.
 
     A revision is a positive number that identifies one write to the store. Revisions may have gaps. To
@@ -107,7 +108,7 @@ class Revisioned(Protocol):
     time.
     """
 
-    async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
+    async def write_at_new_revision(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
         """Write several keys atomically, at one revision. A key whose value in `values` is None is deleted.
 
         Returns the revision and the keys that changed. Deleting a missing key is no change. If no key
@@ -139,7 +140,7 @@ class Revisioned(Protocol):
         """Request a progress notification on the watch. The system may ignore the request."""
         ...
 
-    async def notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
+    async def receive_notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
         """Return the watch's next notifications, or none after `wait` seconds. Any error ends the watch.
 
         A notification has one of three forms:
@@ -154,7 +155,7 @@ class Revisioned(Protocol):
 
 
 @runtime_checkable
-class Ranges(Protocol):
+class RangeOperations(Protocol):
     """A `Revisioned` client that can delete a range of keys and read one page of a range. The workload
     `revisions` uses these methods if the client has them."""
 
@@ -266,7 +267,7 @@ class Transactional(Protocol):
 
 
 @runtime_checkable
-class Interactive(Protocol):
+class InteractiveTransactions(Protocol):
     """A client with interactive transactions, as in SQL, for `append`, `wr`, `bank` and `long-fork`.
 
     A client has at most one open transaction. Calls between `begin` and `commit` belong to it. Any other call
@@ -302,10 +303,10 @@ class Interactive(Protocol):
 
 
 @runtime_checkable
-class OneShotTransactions(Protocol):
+class OneShotTransactions(Protocol, metaclass=KeepsOldNames):
     """A client that sends each transaction as one request, for `append` and `wr`. `Whole` is an alias."""
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+    async def execute_one_shot_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         """Execute the micro-operations in order as one transaction, and return them with the values read.
 
         `["r", key, None]` reads a key, `["w", key, value]` sets it, and `["append", key, element]` appends to
@@ -332,7 +333,7 @@ class Queueing(Protocol):
 
 
 @runtime_checkable
-class Streaming(Protocol):
+class Streaming(Protocol, metaclass=KeepsOldNames):
     """A client with append-only logs, like Kafka's partitions, for the workload `kafka`.
 
     A key names a log. Offsets are not negative, and may have gaps.
@@ -350,16 +351,16 @@ class Streaming(Protocol):
         """Record that the log's messages up to `offset` are processed."""
         ...
 
-    async def committed_offset(self, key: str) -> int | None:
+    async def fetch_committed_offset(self, key: str) -> int | None:
         """Return the log's committed offset, or None if none was committed."""
         ...
 
 
 @runtime_checkable
-class Collections(Protocol):
+class Collections(Protocol, metaclass=KeepsOldNames):
     """A client with collections of integers, for `stack`, `priority-queue`, `log` and `mutable-set`."""
 
-    async def apply(self, key: str, function: str, argument: int | None) -> Any:
+    async def apply_to_collection(self, key: str, function: str, argument: int | None) -> Any:
         """Call `function` on the collection named `key`, which starts empty, and return the result.
 
         - A stack has `push X`, and `pop`, which returns the newest element or None.
@@ -372,14 +373,14 @@ class Collections(Protocol):
 
 
 @runtime_checkable
-class Counting(Protocol):
+class Counting(Protocol, metaclass=KeepsOldNames):
     """A client with counters that start at 0, for the workload `counter`."""
 
     async def add(self, key: str, amount: int) -> None:
         """Add `amount` to the counter."""
         ...
 
-    async def count(self, key: str) -> int:
+    async def read_counter_value(self, key: str) -> int:
         """Return the counter's value."""
         ...
 
@@ -394,16 +395,16 @@ class Echoing(Protocol):
 
 
 @runtime_checkable
-class UniqueIds(Protocol):
+class UniqueIds(Protocol, metaclass=KeepsOldNames):
     """A client of an ID generator, for the workload `ids`. `Numbering` is an alias."""
 
-    async def generate(self, name: str) -> Any:
+    async def generate_unique_id(self, name: str) -> Any:
         """Return an ID that the generator `name` has not returned before, to any client."""
         ...
 
 
 @runtime_checkable
-class Locking(Protocol):
+class Locking(Protocol, metaclass=KeepsOldNames):
     """A `KV` client with exclusive locks and fencing tokens, for the workloads `lock` and `mutex`."""
 
     async def acquire(self, key: str) -> int:
@@ -413,7 +414,7 @@ class Locking(Protocol):
         """
         ...
 
-    async def use(self, key: str, token: int) -> None:
+    async def write_under_lock(self, key: str, token: int) -> None:
         """Perform a write that the lock `key` protects, using the fencing token that `acquire` returned.
 
         Raises `Refused` if the lock is no longer held with that token.
@@ -426,10 +427,11 @@ class Locking(Protocol):
 
 
 @runtime_checkable
-class Electing(Protocol):
-    """A `KV` client that takes part in leader elections among clients, for the workload `leader`."""
+class Electing(Protocol, metaclass=KeepsOldNames):
+    """A `KV` client that takes part in leader elections among clients, for the workload
+    `read_leader_term`."""
 
-    async def lead(self, name: str, seconds: float) -> int:
+    async def claim_leadership(self, name: str, seconds: float) -> int:
         """Become or remain the leader of the election `name`, and return the term.
 
         The leadership lasts for at least `seconds`, counted from the start of this call. A new leader's term
@@ -441,16 +443,16 @@ class Electing(Protocol):
         """Give up the leadership, if this client has it."""
         ...
 
-    async def leader(self, name: str) -> int | None:
+    async def read_leader_term(self, name: str) -> int | None:
         """Return the current leader's term, or None if there is no leader."""
         ...
 
 
 @runtime_checkable
-class Semaphores(Protocol):
+class Semaphores(Protocol, metaclass=KeepsOldNames):
     """A `KV` client with counting semaphores, for the workload `semaphore`. `Sharing` is an alias."""
 
-    async def enter(self, name: str, places: int, seconds: float) -> None:
+    async def acquire_semaphore_slot(self, name: str, places: int, seconds: float) -> None:
         """Take a slot of the semaphore `name`, or renew the slot that this client has.
 
         The semaphore has `places` slots. Raises `Refused` if other clients hold all of them. No other client
@@ -458,20 +460,21 @@ class Semaphores(Protocol):
         """
         ...
 
-    async def leave(self, name: str) -> None:
+    async def release_semaphore_slot(self, name: str) -> None:
         """Release this client's slot, if it has one."""
         ...
 
 
 @runtime_checkable
-class Events(Protocol):
-    """A `KV` client that broadcasts named events, for the workload `events`. `Announcing` is an alias."""
+class Events(Protocol, metaclass=KeepsOldNames):
+    """A `KV` client that broadcasts named events, for the workload `list_received_events`. `Announcing` is an
+    alias."""
 
-    async def fire(self, name: str) -> None:
+    async def fire_event(self, name: str) -> None:
         """Broadcast the event to all nodes."""
         ...
 
-    async def events(self) -> list[str]:
+    async def list_received_events(self) -> list[str]:
         """Return the names of the events that the client's node has received, oldest first."""
         ...
 
@@ -499,10 +502,10 @@ class Discovering(Protocol):
 
 
 @runtime_checkable
-class Locating(Discovering, Protocol):
+class DatacenterFailover(Discovering, Protocol, metaclass=KeepsOldNames):
     """A `Discovering` client that fails over to other datacenters, for the workload `failover`."""
 
-    async def nearest(self, service: str) -> tuple[str, list[str]]:
+    async def find_nearest_instances(self, service: str) -> tuple[str, list[str]]:
         """Return a datacenter with healthy instances of the service, and those instances.
 
         The client's own datacenter is preferred. Returns `("", [])` if no datacenter has any.
@@ -511,10 +514,10 @@ class Locating(Discovering, Protocol):
 
 
 @runtime_checkable
-class Measuring(Protocol):
+class LatencyEstimates(Protocol, metaclass=KeepsOldNames):
     """A `KV` client whose system estimates network latencies, for the workload `coordinates`."""
 
-    async def distances(self, node: str, others: Sequence[str]) -> Sequence[float]:
+    async def estimate_round_trip_seconds(self, node: str, others: Sequence[str]) -> Sequence[float]:
         """Return the estimated round-trip seconds from `node` to each of `others`, or 0 where unknown."""
         ...
 
@@ -523,3 +526,7 @@ Announcing = Events
 Numbering = UniqueIds
 Sharing = Semaphores
 Whole = OneShotTransactions
+Interactive = InteractiveTransactions
+Locating = DatacenterFailover
+Measuring = LatencyEstimates
+Ranges = RangeOperations

@@ -186,7 +186,7 @@ class Consul(Proconsul):
             options = replace(options, agent=("sh", "-c", _START_PROTECTED, "sh", *program))
         await super().start(cluster, options, node)
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         client = HttpClient(cluster, options.nodes[0], HTTP_PORT)
         try:
             answer = await client.request("GET", "/v1/agent/self")
@@ -224,7 +224,7 @@ class Consul(Proconsul):
             discover=max(detect, converge, compute_max_leaderless_seconds(options)) + SYNC_INTERVAL + SLACK,
         )
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         """Return how long Consul may take to serve again: after a partition, or after servers have moved.
 
         A moved server is first declared dead at its old address. The others accept the new address at the

@@ -21,9 +21,10 @@ from urllib.parse import quote
 
 import msgspec
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.http import Answer, HttpClient
+from splitbrain.harness.systems.http import HttpClient, HttpResponse
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 
 # Short, so that a silent holder soon loses its lock.
@@ -49,7 +50,7 @@ class DatacenterRoutingClient(HttpClient):
 
     async def request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
-    ) -> Answer:
+    ) -> HttpResponse:
         if path.startswith(("/v1/kv/", "/v1/txn")):
             at_home = re.match(r"/v1/kv/(dc\d+)/", path)
             separator = "&" if "?" in path else "?"
@@ -57,7 +58,7 @@ class DatacenterRoutingClient(HttpClient):
         return await super().request(method, path, body, headers)
 
 
-class ConsulKV:
+class ConsulKV(metaclass=KeepsOldNames):
     """One client's connection to Consul's KV interface. Values are stored as JSON."""
 
     resends = False
@@ -137,7 +138,7 @@ class ConsulKV:
         await self._destroy_lock_session(key)
         raise Refused("another one has it")
 
-    async def use(self, key: str, token: int) -> None:
+    async def write_under_lock(self, key: str, token: int) -> None:
         guard = {"Verb": "check-session", "Key": key, "Session": self._sessions.get(key, "")}
         value = base64.b64encode(msgspec.json.encode(token)).decode()
         answer = await self._send_transaction(
@@ -158,7 +159,7 @@ class ConsulKV:
 
     # --- Electing and Semaphores: a session keeps what it holds for as long as it is renewed
 
-    async def lead(self, name: str, seconds: float) -> int:
+    async def claim_leadership(self, name: str, seconds: float) -> int:
         if (term := await self._renew_session(name)) is not None:
             return term
         session = await self._create_election_session(seconds)
@@ -181,15 +182,15 @@ class ConsulKV:
         # An explicit release has no lock delay.
         await self._put_json(f"/v1/kv/{quote(name)}?release={self._leases[name][0]}", None)
         try:
-            await self.leave(name)
+            await self.release_semaphore_slot(name)
         except Refused as error:
             raise Indeterminate(f"resigned, but the session goes on: {error}") from error
 
-    async def leader(self, name: str) -> int | None:
+    async def read_leader_term(self, name: str) -> int | None:
         entry = await self._fetch_entry(name, self._query)
         return None if entry is None or not entry.get("Session") else int(entry["LockIndex"])
 
-    async def enter(self, name: str, places: int, seconds: float) -> None:
+    async def acquire_semaphore_slot(self, name: str, places: int, seconds: float) -> None:
         """Take or renew one of the semaphore's slots, with the algorithm of Consul's own client
         (api/semaphore.go).
 
@@ -217,7 +218,7 @@ class ConsulKV:
         await self._try_destroy_session(session)
         raise Refused("all places are taken")
 
-    async def leave(self, name: str) -> None:
+    async def release_semaphore_slot(self, name: str) -> None:
         if name in self._leases:
             check_response(await self._client.request("PUT", f"/v1/session/destroy/{self._leases[name][0]}"))
             del self._leases[name]
@@ -248,9 +249,9 @@ class ConsulKV:
             {"TTL": _format_duration(seconds), "LockDelay": _format_duration(seconds)}
         )
 
-    async def _create_ttl_only_session(self, seconds: float, given: Mapping[str, Any]) -> str:
-        """Create a session with a TTL of `seconds`, and return its ID. `given` has further fields of the
-        session.
+    async def _create_ttl_only_session(self, seconds: float, session_fields: Mapping[str, Any]) -> str:
+        """Create a session with a TTL of `seconds`, and return its ID. `session_fields` has further fields of
+        the session.
 
         The session has no health check and belongs to a dummy node without an agent, so a node failure cannot
         end it.
@@ -258,14 +259,14 @@ class ConsulKV:
         node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
         await self._send_preparatory_request("/v1/catalog/register", node)
         timed = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _format_duration(seconds)}
-        return await self._create_session({**timed, **given})
+        return await self._create_session({**timed, **session_fields})
 
-    async def _create_session(self, given: Mapping[str, Any]) -> str:
-        answer = await self._send_preparatory_request("/v1/session/create", given)
+    async def _create_session(self, session_fields: Mapping[str, Any]) -> str:
+        answer = await self._send_preparatory_request("/v1/session/create", session_fields)
         id_: str = msgspec.json.decode(answer.body)["ID"]
         return id_
 
-    async def _send_preparatory_request(self, path: str, content: Any) -> Answer:
+    async def _send_preparatory_request(self, path: str, content: Any) -> HttpResponse:
         """Send a PUT that only prepares an operation, such as the creation of a session.
 
         Raises Refused even if the outcome is unknown, because the operation itself has not been attempted.
@@ -285,11 +286,11 @@ class ConsulKV:
 
     # --- Events and services
 
-    async def fire(self, name: str) -> None:
+    async def fire_event(self, name: str) -> None:
         answer = await self._client.request("PUT", f"/v1/event/fire/{quote(name, safe='')}")
         check_response(answer, resent=self.resends)
 
-    async def events(self) -> list[str]:
+    async def list_received_events(self) -> list[str]:
         answer = check_response(await self._client.request("GET", "/v1/event/list"))
         return [event["Name"] for event in msgspec.json.decode(answer.body)]
 
@@ -314,7 +315,7 @@ class ConsulKV:
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found]
         return Versioned(names, _parse_consul_index_header(answer))
 
-    async def nearest(self, service: str) -> tuple[str, list[str]]:
+    async def find_nearest_instances(self, service: str) -> tuple[str, list[str]]:
         path = f"/v1/query/{quote(service, safe='')}/execute"
         answer = await self._client.request("GET", path)
         if answer.status == 404:  # the query is not defined in this datacenter yet
@@ -329,7 +330,7 @@ class ConsulKV:
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found["Nodes"]]
         return (found["Datacenter"], names) if names else ("", [])
 
-    async def distances(self, node: str, others: Sequence[str]) -> Sequence[float]:
+    async def estimate_round_trip_seconds(self, node: str, others: Sequence[str]) -> Sequence[float]:
         answer = check_response(await self._client.request("GET", "/v1/coordinate/datacenters"))
         maps = msgspec.json.decode(answer.body)
         known = {entry["Node"]: entry["Coord"] for there in maps for entry in there["Coordinates"]}
@@ -378,7 +379,7 @@ class ConsulKV:
     async def close(self) -> None:
         await self._client.close()
 
-    async def _send_transaction(self, operations: Sequence[Mapping[str, Any]], query: str) -> Answer:
+    async def _send_transaction(self, operations: Sequence[Mapping[str, Any]], query: str) -> HttpResponse:
         body = msgspec.json.encode([{"KV": operation} for operation in operations])
         return await self._client.request("PUT", f"/v1/txn{query}", body)
 
@@ -398,7 +399,7 @@ def _format_blocking_query(index: int, wait: float) -> str:
     return f"&index={index}&wait={_format_duration(wait)}" if index else ""
 
 
-def _parse_consul_index_header(answer: Answer) -> int:
+def _parse_consul_index_header(answer: HttpResponse) -> int:
     return int(answer.headers.get("x-consul-index", 0))
 
 
@@ -431,7 +432,7 @@ _RATE_LIMITED = "rate limit exceeded for operation that can only be performed by
 """The only 503 that proves anything (agent/consul/rate/handler.go). A proxy in between may send others."""
 
 
-def check_response(answer: Answer, *, resent: bool = False) -> Answer:
+def check_response(answer: HttpResponse, *, resent: bool = False) -> HttpResponse:
     """Return the response if its status is 200, and otherwise raise Refused or Indeterminate.
 
     Refused means that the error proves that the request had no effect. Set `resent` if the agent may have

@@ -195,7 +195,7 @@ class Etcd(System):
         address = cluster.address(node)
         arguments = {
             "--name": node,
-            "--data-dir": f"{cluster.home(node)}/data",
+            "--data-dir": f"{cluster.get_home_directory(node)}/data",
             "--listen-client-urls": f"http://0.0.0.0:{CLIENT_PORT}",
             "--advertise-client-urls": f"http://{address}:{CLIENT_PORT}",
             "--listen-peer-urls": f"http://{address}:{PEER_PORT}",
@@ -241,7 +241,7 @@ class Etcd(System):
             return False
         return not self._learners
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         client = HttpClient(cluster, options.nodes[0], CLIENT_PORT)
         try:
             result = msgspec.json.decode((await client.request("GET", "/version")).body)
@@ -249,7 +249,7 @@ class Etcd(System):
         finally:
             await client.close()
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the member that most members report as their leader."""
 
         async def fetch_status(node: str) -> tuple[str, str, str] | None:
@@ -260,7 +260,7 @@ class Etcd(System):
             except (*_FAILURES, msgspec.DecodeError, KeyError):
                 return None
 
-        nodes = [node for node in options.nodes if cluster.running(node)]
+        nodes = [node for node in options.nodes if cluster.is_process_running(node)]
         answers = [answer for answer in await asyncio.gather(*map(fetch_status, nodes)) if answer is not None]
         node_of = {member: node for node, member, _ in answers}
         called = [leader for _, _, leader in answers if leader in node_of]
@@ -321,7 +321,7 @@ class Etcd(System):
 
     async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         leader, members = (
-            await self.leader(cluster, options),
+            await self.fetch_leader_node(cluster, options),
             await self._fetch_member_ids(cluster, options.nodes),
         )
         if leader is None or node not in members:
@@ -339,7 +339,9 @@ class Etcd(System):
         )["members"]:
             if not member.get("isLearner"):
                 self._learners.discard(_find_member_node_name(cluster, member))
-            elif leader := await self.leader(cluster, options):  # followers forward it without the token
+            elif leader := await self.fetch_leader_node(
+                cluster, options
+            ):  # followers forward it without the token
                 await self._request_as_admin(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
 
     async def _promote_learners_until_done(self, cluster: Cluster, options: Options) -> None:
@@ -361,7 +363,7 @@ class Etcd(System):
 
         The disk is checked because a power cut may discard a new member's files.
         """
-        files = await cluster.run(node, ["ls", f"{cluster.home(node)}/data/member/wal"])
+        files = await cluster.run(node, ["ls", f"{cluster.get_home_directory(node)}/data/member/wal"])
         return b".wal" in files.stdout
 
     async def _await_peers_ready(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -386,7 +388,7 @@ class Etcd(System):
 
         Return None if the node is down or does not respond in time.
         """
-        if not cluster.running(node):
+        if not cluster.is_process_running(node):
             return None
         try:
             await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
@@ -422,7 +424,7 @@ class Etcd(System):
         The member is the first of `nodes` that serves a linearizable read. Raises Refused if none does.
         """
         for node in nodes:
-            if cluster.running(node):
+            if cluster.is_process_running(node):
                 with suppress(*_FAILURES):
                     await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
                     return await self._request_as_admin(cluster, node, what, request)
@@ -493,10 +495,10 @@ class Etcd(System):
                 state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
         return keys | {name: Versioned(value, 0) for name, value in state.items()}
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 6.0  # an election takes 1 to 2 s, and as long again each time that votes split
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         # An election (1 to 2 s, several if votes split), and TCP's backoff on streams that outlived a cut.
         return 15.0
 

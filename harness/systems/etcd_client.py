@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_auth import EtcdPermissions
@@ -30,7 +31,7 @@ LOCK_SECONDS = 2
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 
 
-class EtcdKV(EtcdPermissions):
+class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
     """One client's connection to one etcd member. Values are stored as JSON.
 
     Each watch needs its own connection, which the callback `connect` opens. `tokens` caches the
@@ -102,7 +103,7 @@ class EtcdKV(EtcdPermissions):
 
     # --- Revisioned
 
-    async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
+    async def write_at_new_revision(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
         requests = [
             {"requestDeleteRange": {"key": encode_base64(key)}}
             if value is None
@@ -146,7 +147,7 @@ class EtcdKV(EtcdPermissions):
     async def request_progress(self) -> None:
         self._require_watch_stream().send({"progress_request": {}})
 
-    async def notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
+    async def receive_notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
         watch = self._require_watch_stream()
         try:
             async with asyncio.timeout(wait):
@@ -217,7 +218,7 @@ class EtcdKV(EtcdPermissions):
             raise Refused("another client holds the lock")
         return int(answer["header"]["revision"])
 
-    async def use(self, key: str, token: int) -> None:
+    async def write_under_lock(self, key: str, token: int) -> None:
         guard = {
             "key": encode_base64(key),
             "target": "CREATE",
@@ -265,7 +266,7 @@ def _parse_versioned_values(response: Mapping[str, Any]) -> dict[str, Versioned]
 
 
 def _parse_notification(response: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert an etcd WatchResponse to a notification in the format that `Revisioned.notifications`
+    """Convert an etcd WatchResponse to a notification in the format that `Revisioned.receive_notifications`
     returns."""
     if oldest := int(response.get("compact_revision", 0)):
         return {"oldest": oldest}

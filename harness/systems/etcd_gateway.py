@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.http import Answer, HttpClient
+from splitbrain.harness.systems.http import HttpClient, HttpResponse
 
 ROOT = "root"
 """The name of the administrator and of its role. etcd requires both before it enables authentication."""
@@ -77,12 +77,12 @@ class GatewayConnection:
             raise Refused(f"{user} cannot log in: {error}") from error
         return str(msgspec.json.decode(body)["token"])
 
-    async def _post(self, method: str, request: Any, token: str | None = None) -> Answer:
+    async def _post(self, method: str, request: Any, token: str | None = None) -> HttpResponse:
         headers = {"Authorization": token} if token else None
         return await self._client.request("POST", f"/v3/{method}", msgspec.json.encode(request), headers)
 
 
-def _needs_login(response: Answer, token: str | None) -> bool:
+def _needs_login(response: HttpResponse, token: str | None) -> bool:
     if response.status == 200:
         return False
     # Some versions look up the empty user name of a request that has no token.
@@ -90,7 +90,7 @@ def _needs_login(response: Answer, token: str | None) -> bool:
     return any(error in response.text() for error in errors)
 
 
-def _get_body_or_raise(response: Answer) -> bytes:
+def _get_body_or_raise(response: HttpResponse) -> bytes:
     """Return the body of a successful response. For an error, raise LeaseExpired, AccessDenied, Refused or
     Indeterminate."""
     if response.status == 200:

@@ -96,7 +96,7 @@ class Galera(System):
             (await cluster.run(node, ["sh", "-ec", INSTALL], timeout=60, user="mysql")).check()
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        home = cluster.home(node)
+        home = cluster.get_home_directory(node)
         variables = {
             "datadir": f"{home}/data",
             "socket": f"{home}/socket",
@@ -120,7 +120,7 @@ class Galera(System):
         program = [*(options.agent or ["mariadbd"]), "--no-defaults", *arguments]
         await cluster.start(node, ["sh", "-c", START, "sh", *program], {}, user="mysql")
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return await _run_query(cluster, options.nodes[0], "SELECT VERSION()")
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
@@ -135,12 +135,12 @@ class Galera(System):
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.galera_client import MariaClient  # its library may be missing
 
-        return await cluster.client(MariaClient, cluster.address(node), at=node)
+        return await cluster.create_client_in_network(MariaClient, cluster.address(node), at=node)
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 10.0  # a silent node is suspected after 5 s
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 40.0  # a node that has missed too much needs a full state transfer
 
 

@@ -24,8 +24,8 @@ SET = "INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = "
 
 
 class MariaClient:
-    """A workload's client, with one connection. Implements `KV` and `Interactive`, and stores values as
-    JSON."""
+    """A workload's client, with one connection. Implements `KV` and `InteractiveTransactions`, and stores
+    values as JSON."""
 
     def __init__(self, address: str) -> None:
         try:

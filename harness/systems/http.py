@@ -35,7 +35,7 @@ ANSWER_BYTES_MAX = 256 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class HttpResponse:
     """An HTTP response. Header names are in lower case."""
 
     status: int
@@ -67,7 +67,7 @@ class HttpClient:
 
     async def request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
-    ) -> Answer:
+    ) -> HttpResponse:
         """Send one request, and return the response, whatever its status.
 
         `path` includes the query, and must be percent-encoded. Raises `Refused` if the request was not sent,
@@ -111,7 +111,7 @@ class _Connection(asyncio.Protocol):
         self._node = node
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
-        self._answer: asyncio.Future[Answer] | None = None
+        self._answer: asyncio.Future[HttpResponse] | None = None
         """The response to the request in flight."""
         # The part of the response that has arrived:
         self._parser = HttpResponseParser(self)
@@ -126,13 +126,13 @@ class _Connection(asyncio.Protocol):
         """Return whether the connection is not known to be closed."""
         return self._transport is not None and not self._transport.is_closing()
 
-    async def send_request(self, request: bytes) -> Answer:
+    async def send_request(self, request: bytes) -> HttpResponse:
         """Send the request and return its response. Raises Indeterminate if no complete response arrives."""
         if self._answer is not None:
             raise RuntimeError("one request at a time")
         assert self._transport is not None
         self._reset_response()
-        answer: asyncio.Future[Answer] = self._loop.create_future()
+        answer: asyncio.Future[HttpResponse] = self._loop.create_future()
         self._answer = answer
         self._transport.write(request)
         try:
@@ -213,4 +213,8 @@ class _Connection(asyncio.Protocol):
             return
         self._keep_alive = self._parser.should_keep_alive()
         if not self._answer.done():  # the caller may have just cancelled it
-            self._answer.set_result(Answer(self._status, self._headers, b"".join(self._body)))
+            self._answer.set_result(HttpResponse(self._status, self._headers, b"".join(self._body)))
+
+
+# The names of earlier releases.
+Answer = HttpResponse

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain._compat.renamed import CLIENT_METHODS, accept_old_client_names
 from splitbrain.harness.history import Versioned
 
 _SINGLE_KEY_METHODS = (
@@ -23,14 +24,14 @@ _SINGLE_KEY_METHODS = (
     "put_leased",
     "watch",
     "acquire",
-    "use",
+    "write_under_lock",
     "release",
-    "lead",
+    "claim_leadership",
     "resign",
-    "leader",
-    "enter",
-    "leave",
-    "fire",
+    "read_leader_term",
+    "acquire_semaphore_slot",
+    "release_semaphore_slot",
+    "fire_event",
     "register",
     "deregister",
     "discover",
@@ -38,17 +39,17 @@ _SINGLE_KEY_METHODS = (
     "enqueue",
     "dequeue",
     "add",
-    "count",
-    "generate",
-    "apply",
-    "nearest",
+    "read_counter_value",
+    "generate_unique_id",
+    "apply_to_collection",
+    "find_nearest_instances",
     "send",
     "poll",
     "commit_offset",
-    "committed_offset",
+    "fetch_committed_offset",
 )
 """The client methods (`harness.systems.clients`) whose first argument is a key or another shared name."""
-_MULTI_KEY_METHODS = ("scan", "read_all", "write_all", "perform", "events")
+_MULTI_KEY_METHODS = ("scan", "read_all", "write_all", "execute_one_shot_transaction", "list_received_events")
 """The client methods that take or return several keys."""
 
 
@@ -57,6 +58,7 @@ class KeyPrefixClient:
     client."""
 
     def __init__(self, prefix: str, client: Any) -> None:
+        accept_old_client_names(client)
         self._client = client
         below = _KeyPrefixingMethods(prefix, client)
         for name in _SINGLE_KEY_METHODS:
@@ -65,6 +67,8 @@ class KeyPrefixClient:
         vars(self).update(
             {name: getattr(below, name) for name in _MULTI_KEY_METHODS if hasattr(client, name)}
         )
+        # Otherwise a call by an old name would reach the client without the prefix.
+        vars(self).update({old: vars(self)[new] for old, new in CLIENT_METHODS.items() if new in vars(self)})
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._client, name)
@@ -94,12 +98,14 @@ class _KeyPrefixingMethods:
         done: bool = await self._client.write_all(self._add_prefix(values), self._add_prefix(versions))
         return done
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
-        done = await self._client.perform([[f, self._prefix + key, value] for f, key, value in micros])
+    async def execute_one_shot_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
+        done = await self._client.execute_one_shot_transaction(
+            [[f, self._prefix + key, value] for f, key, value in micros]
+        )
         return [[f, key.removeprefix(self._prefix), value] for f, key, value in done]
 
-    async def events(self) -> list[str]:
-        names: list[str] = await self._client.events()
+    async def list_received_events(self) -> list[str]:
+        names: list[str] = await self._client.list_received_events()
         return [name.removeprefix(self._prefix) for name in names if name.startswith(self._prefix)]
 
     def _add_prefix(self, named: Mapping[str, Any]) -> dict[str, Any]:

@@ -166,10 +166,10 @@ class MongoDB(System):
 
             await _retry_setup_step(cluster, create_collection)
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return str((await _run_command(cluster, options.nodes[0], PORT, {"buildInfo": 1}))["version"])
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the primary of the first shard, or of the only replica set."""
         return await _find_primary(cluster, options, _list_replica_sets(options)[0])
 
@@ -199,7 +199,9 @@ class MongoDB(System):
         uri += f"retryWrites={get_setting(options, 'retry_writes')}&heartbeatFrequencyMS=1000"
         uri += "&serverSelectionTimeoutMS=2000&socketTimeoutMS=1500"
         concerns = get_setting(options, "write_concern"), _choose_read_concern(options)
-        return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
+        return await cluster.create_client_in_network(
+            MongoKV, uri, *concerns, options.reads == "stale", at=node
+        )
 
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
@@ -252,7 +254,7 @@ class MongoDB(System):
 
     async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         await _run_command(cluster, node, _list_replica_sets(options)[0].port, {"replSetStepUp": 1})
-        return await self.leader(cluster, options) == node
+        return await self.fetch_leader_node(cluster, options) == node
 
     def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
@@ -268,7 +270,7 @@ class MongoDB(System):
                     copy[f"{one.name}/{document['_id']}"] = Versioned(document["value"], version)
         return copy
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 60.0  # a mongos of 4.2 looks for primaries every 30 s
 
     async def _fetch_major_version(self, cluster: Cluster, options: Options, node: str) -> int:
@@ -333,7 +335,9 @@ async def _call_admin_method(
     from splitbrain.harness.systems.mongodb_client import MongoAdminClient  # its library may be missing
 
     async with asyncio.timeout(timeout):
-        administrator = await cluster.client(MongoAdminClient, cluster.address(node), port, at=node)
+        administrator = await cluster.create_client_in_network(
+            MongoAdminClient, cluster.address(node), port, at=node
+        )
         try:
             return await getattr(administrator, method)(*arguments)
         finally:
@@ -358,7 +362,7 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
     deadline = loop.time() + FORM_SECONDS
     while True:
         for node in cluster.nodes:
-            if not cluster.running(node):
+            if not cluster.is_process_running(node):
                 raise SetupError(f"a process of {node} exited\n{format_log_tail(cluster, node)}")
         try:
             await step()
@@ -377,7 +381,7 @@ async def _fetch_member_statuses(cluster: Cluster, options: Options, one: Replic
         with suppress(*_FAILURES):
             statuses[node] = await _run_command(cluster, node, one.port, {"replSetGetStatus": 1}, timeout=1)
 
-    await asyncio.gather(*map(fetch_status, filter(cluster.running, options.nodes)))
+    await asyncio.gather(*map(fetch_status, filter(cluster.is_process_running, options.nodes)))
     return statuses
 
 

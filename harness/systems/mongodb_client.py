@@ -20,6 +20,7 @@ from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 
 DATABASE, COLLECTION = "splitbrain", "kv"
@@ -32,8 +33,8 @@ _DUPLICATE_KEY = 11000
 Document = dict[str, Any]
 
 
-class MongoKV:
-    """A workload's client, with one session. Implements `KV`, `Interactive` and `Counting`.
+class MongoKV(metaclass=KeepsOldNames):
+    """A workload's client, with one session. Implements `KV`, `InteractiveTransactions` and `Counting`.
 
     Transactions have the read concern `snapshot`, and other reads have `read_concern`.
     """
@@ -72,7 +73,7 @@ class MongoKV:
     def add(self, key: str, amount: int) -> None:
         self._upsert(key, {"$inc": {"value": amount, "writes": 1}})
 
-    def count(self, key: str) -> int:
+    def read_counter_value(self, key: str) -> int:
         return self.read(key) or 0
 
     def cas(self, key: str, old: Any, new: Any) -> bool:

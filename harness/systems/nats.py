@@ -112,10 +112,10 @@ class Nats(System):
             name=await NatsAdmin(cluster, options).read_server_name(node),
             address=cluster.address(node),
             routes=[cluster.address(one) for one in options.nodes],
-            store=f"{cluster.home(node)}/data",
+            store=f"{cluster.get_home_directory(node)}/data",
         )
         await cluster.write(node, "nats.conf", text.encode())
-        arguments = ["--config", f"{cluster.home(node)}/nats.conf"]
+        arguments = ["--config", f"{cluster.get_home_directory(node)}/nats.conf"]
         await cluster.start(node, [*nats_settings.get_server_command(options), *arguments], {})
 
     async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
@@ -156,20 +156,22 @@ class Nats(System):
         """Return whether each server has caught up with all of its streams."""
         return await NatsAdmin(cluster, options).are_nodes_healthy(options.nodes)
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that most servers name as the leader of the stream in use."""
         return await NatsAdmin(cluster, options).find_leader()
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(connect, cluster.address(node), nats_settings.get_payload_bytes(options))
+        return await cluster.create_client_in_network(
+            connect, cluster.address(node), nats_settings.get_payload_bytes(options)
+        )
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 12.0  # an election begins 4 to 9 s after the leader's last heartbeat
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 30.0  # two elections, if votes split, and the streams' catch-up
 
     # --- Operated

@@ -137,7 +137,11 @@ class NatsAdmin:
                 views[node] = {one["name"]: _parse_replica(one, self.options) for one in details}
 
         await asyncio.gather(
-            *(fetch_node_replicas(node) for node in self.options.nodes if self.cluster.running(node))
+            *(
+                fetch_node_replicas(node)
+                for node in self.options.nodes
+                if self.cluster.is_process_running(node)
+            )
         )
         return views
 
@@ -193,7 +197,9 @@ class NatsAdmin:
         """
         leading = await self._require_redundant_replicas()
         peers = [str(leading.leader), *leading.followers]
-        spares = [one for one in self.options.nodes if one not in peers and self.cluster.running(one)]
+        spares = [
+            one for one in self.options.nodes if one not in peers and self.cluster.is_process_running(one)
+        ]
         if not spares:
             await self._set_replica_count_temporarily(node, leading.stream, len(peers) - 1)
             return
@@ -283,7 +289,7 @@ class NatsAdmin:
 
     @asynccontextmanager
     async def _connect(self, node: str, *, is_admin: bool = False) -> AsyncIterator[Any]:
-        client = await self.cluster.client(connect, self.cluster.address(node), 0, is_admin)
+        client = await self.cluster.create_client_in_network(connect, self.cluster.address(node), 0, is_admin)
         try:
             yield client
         finally:

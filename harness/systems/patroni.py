@@ -146,11 +146,11 @@ class Patroni(postgres.Postgres):
             ]
         await cluster.start(node, command, {}, user="postgres")
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         response = await _call_rest_api(cluster, options.nodes[0], "GET", "patroni")
         return str(json.loads(response)["patroni"]["version"])
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the leader that a majority of the responding nodes names, or None.
 
         A majority is needed because an isolated node may still name an earlier leader.
@@ -164,12 +164,12 @@ class Patroni(postgres.Postgres):
                 votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
 
         await asyncio.gather(
-            *map(record_reported_leader, filter(cluster.running, list_database_nodes(options)))
+            *map(record_reported_leader, filter(cluster.is_process_running, list_database_nodes(options)))
         )
         return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
-        primary = await self.leader(cluster, options)
+        primary = await self.fetch_leader_node(cluster, options)
         if primary is None:
             return False
         # Until Patroni has chosen a synchronous standby, it would promote none.
@@ -202,7 +202,7 @@ class Patroni(postgres.Postgres):
             return
         body = {}
         if operation == "switchover":
-            leader = await self.leader(cluster, options)
+            leader = await self.fetch_leader_node(cluster, options)
             if leader is None:
                 raise Refused("there is no leader")
             body = {"leader": leader} if node == leader else {"leader": leader, "candidate": node}
@@ -211,11 +211,11 @@ class Patroni(postgres.Postgres):
     def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return list_database_nodes(options)
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         # The key expires, and the new primary serves for a while.
         return patroni_settings.get_ttl_seconds(options) + 10.0
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         # A failover, and a rewind of the old primary.
         return max(TTL, patroni_settings.get_ttl_seconds(options)) + 30.0
 

@@ -152,10 +152,10 @@ class Postgres(System):
             node, ["sh", "-c", script, primary, *_build_server_command(options)], {}, user="postgres"
         )
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return await query_first_row(cluster, options.nodes[0], "SHOW server_version")
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         return options.nodes[0]
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
@@ -184,7 +184,7 @@ class Postgres(System):
         rows = await run_query(cluster, node, "SELECT key, value FROM kv")
         return {key: Versioned(value, 0) for key, value in rows}
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 15.0  # the server replays its log from the last checkpoint
 
 
@@ -244,7 +244,7 @@ async def open_client(cluster: Cluster, options: Options, node: str, primary: st
     if get_setting(options, "synchronous_commit") == "mixed":
         commit = "on" if node == options.nodes[0] else "off"
     isolation, write, think_ms = (get_setting(options, name) for name in ("isolation", "write", "think_time"))
-    return await cluster.client(
+    return await cluster.create_client_in_network(
         PostgresClient, primary, near, isolation, commit, write, float(think_ms), at=node
     )
 
@@ -280,7 +280,9 @@ async def run_query(
     from splitbrain.harness.systems.postgres_client import PostgresAdminSession  # its library may be missing
 
     async with asyncio.timeout(timeout):
-        session = await cluster.client(PostgresAdminSession, cluster.address(node), parameters, at=node)
+        session = await cluster.create_client_in_network(
+            PostgresAdminSession, cluster.address(node), parameters, at=node
+        )
         try:
             rows: list[tuple[Any, ...]] = await session.query(statement)
             return rows

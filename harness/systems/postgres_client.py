@@ -9,6 +9,7 @@ from typing import Any, LiteralString
 import psycopg
 from psycopg.types.json import Jsonb
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 
 CONNECT_SECONDS = 2
@@ -18,8 +19,9 @@ _THINK_CHANCE = 1 / 6
 _INSERT = "INSERT INTO kv VALUES (%(key)s, %(value)s)"
 
 
-class PostgresClient:
-    """A workload's client of PostgreSQL. It implements `KV`, `Interactive`, `UniqueIds` and `Counting`.
+class PostgresClient(metaclass=KeepsOldNames):
+    """A workload's client of PostgreSQL. It implements `KV`, `InteractiveTransactions`, `UniqueIds` and
+    `Counting`.
 
     `primary` and `near` are the libpq connection strings for writes and for reads. A transaction stays on the
     server of its first statement.
@@ -73,11 +75,11 @@ class PostgresClient:
     def add(self, key: str, amount: int) -> None:
         self._upsert(key, amount, "to_jsonb(kv.value::int + %(value)s::int)")
 
-    def count(self, key: str) -> int:
+    def read_counter_value(self, key: str) -> int:
         """Return the value of the counter `key`, or 0 if it does not exist."""
         return self.read(key) or 0
 
-    def generate(self, name: str) -> int:
+    def generate_unique_id(self, name: str) -> int:
         """Return a new unique id from the sequence `ids`, which all names share."""
         ((number,),) = self._execute(self._primary, "SELECT nextval('ids')").fetchall()
         return int(number)

@@ -78,13 +78,13 @@ def select_server_parameters(options: Options) -> dict[str, str]:
     }
 
 
-def find_parameter_error(program: Sequence[str], given: Mapping[str, str]) -> str | None:
+def find_parameter_error(program: Sequence[str], values: Mapping[str, str]) -> str | None:
     """Return an error message if the server `program` rejects one of these parameters."""
-    if not given:
+    if not values:
         return None
     # With -C as its first argument the server checks its command line and exits, also as root.
     check = [*program, "-C", "port", "-D", "/", "--config-file=/dev/null"]
-    arguments = [f"--{name}={value}" for name, value in given.items()]
+    arguments = [f"--{name}={value}" for name, value in values.items()]
     try:
         done = subprocess.run([*check, *arguments], capture_output=True, text=True, timeout=30, check=False)
     except (OSError, subprocess.TimeoutExpired):  # the start reports an agent that cannot run

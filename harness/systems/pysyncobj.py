@@ -18,6 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -99,7 +100,7 @@ class PySyncObj(System):
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         addresses = [cluster.address(one) for one in sorted(options.nodes, key=lambda one: one != node)]
-        python = options.agent or cluster.python(node)
+        python = options.agent or cluster.get_python_command(node)
         command = [*python, "node.py", "serve", json.dumps(_build_syncobj_conf(options)), *addresses]
         await cluster.start(node, command, _build_environment(options))
 
@@ -109,10 +110,10 @@ class PySyncObj(System):
 
         await await_nodes(cluster, timeout, explain_not_ready)
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return str((await _call_node(cluster, options.nodes[0], "status"))["version"])
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         statuses = await _call_all_nodes(cluster, options, "status", timeout=0.5)
         votes = Counter(status["leader"] for status in statuses)
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
@@ -149,11 +150,11 @@ class PySyncObj(System):
         return [one["members"] for one in await _call_all_nodes(cluster, options, "status")] == [size] * size
 
     async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
-        leader = await self.leader(cluster, options)
+        leader = await self.fetch_leader_node(cluster, options)
         if leader is not None and leader != node:
             await _call_node(cluster, leader, "transfer", cluster.address(node))
             await asyncio.sleep(0.3)  # the transfer is a request for an election
-        return await self.leader(cluster, options) == node
+        return await self.fetch_leader_node(cluster, options) == node
 
     def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return options.nodes
@@ -164,15 +165,15 @@ class PySyncObj(System):
         (values,) = await _call_node(cluster, node, "local", ["scan", "", None])
         return {key: Versioned(value, 0) for key, value in values.items()}
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 5.0  # an election takes up to 1.4 s, and a new connection up to 5 s
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         conf = _build_syncobj_conf(options)
         return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf.get("connectionRetryTime", 5.0))
 
 
-class Client:
+class Client(metaclass=KeepsOldNames):
     """A workload's client of one node. Implements `KV`, `Counting`, `UniqueIds` and one-shot transactions."""
 
     def __init__(self, http: HttpClient, is_stale: bool) -> None:
@@ -197,13 +198,13 @@ class Client:
     async def add(self, key: str, amount: int) -> None:
         await self._send_single_operation("commit", "add", key, amount)
 
-    async def count(self, key: str) -> int:
+    async def read_counter_value(self, key: str) -> int:
         return await self.read(key) or 0
 
-    async def generate(self, name: str) -> Any:
+    async def generate_unique_id(self, name: str) -> Any:
         return await self._send_single_operation("commit", "add", name, 1)
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+    async def execute_one_shot_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         results = await _post_request(self._http, "commit", micros)
         return [
             [f, key, result if f == "r" else argument]

@@ -161,7 +161,7 @@ class RabbitMQ(System):
         )
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        home, program = cluster.home(node), options.agent or [SERVER]
+        home, program = cluster.get_home_directory(node), options.agent or [SERVER]
         listed = await cluster.run(node, ["sh", "-c", _LIST_APPLICATION, "sh", program[-1]])
         version = listed.stdout.decode().rpartition("/rabbit-")[2]
         members = [_format_erlang_node_name(cluster, one) for one in options.nodes]
@@ -196,7 +196,7 @@ class RabbitMQ(System):
             return "" if await _has_settled(cluster, options, node) else "not all nodes are in one cluster"
 
         await await_nodes(cluster, START_SECONDS, explain_not_ready, poll=0.3)
-        version = await self.version(cluster, options)
+        version = await self.fetch_running_version(cluster, options)
         if unsupported := rabbitmq_settings.find_unsupported_setting(options, version):
             raise SetupError(unsupported)
         if uses_khepri(options, version):
@@ -227,27 +227,29 @@ class RabbitMQ(System):
             return False
         return await _evaluate_erlang(cluster, options.nodes[0], LEADERLESS) == "{ok, false}"
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that most brokers name as the leader or master of the queue in use."""
-        running = [node for node in options.nodes if cluster.running(node)]
+        running = [node for node in options.nodes if cluster.is_process_running(node)]
         responses = await asyncio.gather(*(_evaluate_erlang(cluster, node, LEADER) for node in running))
         node_of = {f"{{ok, '{_format_erlang_node_name(cluster, node)}'}}": node for node in options.nodes}
         leaders = [node_of[one] for one in responses if one in node_of]
         return max(leaders, key=leaders.count) if leaders else None
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         response = await _evaluate_erlang(
             cluster, options.nodes[0], "rabbit_misc:version().", _OPERATION_SECONDS
         )
         return response.removeprefix('{ok, "').removesuffix('"}')
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(connect, cluster.address(node), get_setting(options, "log") == "stream")
+        return await cluster.create_client_in_network(
+            connect, cluster.address(node), get_setting(options, "log") == "stream"
+        )
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 15.0  # a broker that is cut off is missed after at most 7 s, and an election follows
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 60.0  # a killed broker can take half a minute to boot
 
     async def perform_maintenance_operation(
@@ -280,7 +282,11 @@ async def _has_settled(cluster: Cluster, options: Options, node: str) -> bool:
 async def _sync_new_queues(cluster: Cluster, node: str) -> None:
     """Sync the files by which a broker finds its quorum queues. See docs/found/rabbitmq-queue-config.md."""
     await _run_erlang_setup_step(cluster, node, _SYNC_TABLES, "the queues' names are not synced")
-    (await cluster.run(node, ["sh", "-c", _SYNC_DIRECTORIES, cluster.home(node)], START_SECONDS)).check()
+    (
+        await cluster.run(
+            node, ["sh", "-c", _SYNC_DIRECTORIES, cluster.get_home_directory(node)], START_SECONDS
+        )
+    ).check()
 
 
 async def _run_erlang_setup_step(cluster: Cluster, node: str, expression: str, failure: str) -> None:

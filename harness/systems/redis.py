@@ -116,7 +116,7 @@ class Redis(System):
         server = f"{sentinel} & {build_start_script(options)}"
         await cluster.start(node, ["sh", "-c", server], {})
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         info = await run_redis_cli(cluster, options.nodes[0], "info server")
         # Valkey also reports a `redis_version`, which is always that of the fork.
         versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", info, re.MULTILINE))
@@ -136,7 +136,7 @@ class Redis(System):
             masters |= {found[1], cluster.address(node) if role[0] == "master" else role[1]}
         return len(masters) == 1
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the master that a majority of the sentinels names."""
 
         async def fetch_master(node: str) -> Any:
@@ -150,18 +150,20 @@ class Redis(System):
         named = await asyncio.gather(*map(fetch_master, options.nodes))
         return next((n for n in options.nodes if 2 * named.count(cluster.address(n)) > len(named)), None)
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         # After a pause or a clock jump a sentinel does nothing for 30 s (TILT). It then needs about 10 s to
         # turn a deposed master into a replica.
         return 50.0 if len(options.nodes) > 1 else 20.0
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 8.0  # the sentinels take 1 to 4 s to choose another master
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         sentinels = [cluster.address(other) for other in nearest_first]
-        return await cluster.client(RedisKV, sentinels, get_required_replica_acks(options), at=node)
+        return await cluster.create_client_in_network(
+            RedisKV, sentinels, get_required_replica_acks(options), at=node
+        )
 
     # --- Replicated
 

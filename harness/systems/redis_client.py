@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 
 with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
@@ -31,7 +32,7 @@ end
 return found"""
 
 
-class RedisKV:
+class RedisKV(metaclass=KeepsOldNames):
     """A workload's key-value client for Redis. It stores values as JSON.
 
     It connects to the current master, and stays with that node even after a failover. The argument `replicas`
@@ -72,10 +73,10 @@ class RedisKV:
     def add(self, key: str, amount: int) -> None:
         self._execute_write("INCRBY", key, amount)
 
-    def count(self, key: str) -> int:
+    def read_counter_value(self, key: str) -> int:
         return int(self._execute("GET", key) or 0)
 
-    def generate(self, name: str) -> int:
+    def generate_unique_id(self, name: str) -> int:
         """Return a new unique id, by incrementing the key `name`."""
         return int(self._execute_write("INCR", name))
 
@@ -85,7 +86,7 @@ class RedisKV:
     def dequeue(self, queue: str) -> Any:
         return _decode_json_value(self._execute_write("LPOP", queue))
 
-    def apply(self, key: str, function: str, argument: int | None) -> Any:
+    def apply_to_collection(self, key: str, function: str, argument: int | None) -> Any:
         match function:
             case "push" | "append":
                 return self._execute_write("RPUSH", key, argument) - 1

@@ -153,24 +153,27 @@ class RedisCluster(Redis):
                 return False
         return True
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that a majority sees as the healthy master of the workload's keys."""
         views = await fetch_views(cluster, options.nodes, LOOKUP_SECONDS)
         owners = [view.find_slot_owner(SLOT) for view in views.values()]
         named = [find_member_node_name(cluster, owner) for owner in owners if owner and owner.is_healthy]
         return next((node for node in options.nodes if 2 * named.count(node) > len(options.nodes)), None)
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 15.0
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 8.0  # a master counts as failed after 1 to 2 s, and its replica is elected 1 s later
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         addresses = tuple(cluster.address(other) for other in nearest_first)
         return KeyPrefixClient(
-            TAG, await cluster.client(ClusterKV, addresses, get_required_replica_acks(options), at=node)
+            TAG,
+            await cluster.create_client_in_network(
+                ClusterKV, addresses, get_required_replica_acks(options), at=node
+            ),
         )
 
     # --- Replicated
@@ -239,7 +242,7 @@ class RedisCluster(Redis):
                     await asyncio.sleep(_POLL_SECONDS)
             self._migrations.abandon_unconfirmed_migrations()
         await cluster.wipe(node)
-        (await cluster.run(node, ["rm", "-f", f"{cluster.home(node)}/nodes.conf"])).check()
+        (await cluster.run(node, ["rm", "-f", f"{cluster.get_home_directory(node)}/nodes.conf"])).check()
         await self.install(cluster, options, node)
 
     async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:

@@ -68,10 +68,14 @@ class Serf(System):
             "retry_join": [cluster.address(other) for other in options.nodes if other != node],
             "retry_interval": "1s",
             "reconnect_interval": f"{RECONNECT_INTERVAL:g}s",
-            "snapshot_path": f"{cluster.home(node)}/data/snapshot",
+            "snapshot_path": f"{cluster.get_home_directory(node)}/data/snapshot",
         }
         await cluster.write(node, "serf.json", json.dumps(configuration).encode())
-        agent = [*(options.agent or ["serf"]), "agent", f"-config-file={cluster.home(node)}/serf.json"]
+        agent = [
+            *(options.agent or ["serf"]),
+            "agent",
+            f"-config-file={cluster.get_home_directory(node)}/serf.json",
+        ]
         await cluster.start(node, agent, {})
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
@@ -79,7 +83,7 @@ class Serf(System):
         views = [await self.read_member_statuses(cluster, options, node) for node in options.nodes]
         return all(view == dict.fromkeys(options.nodes, "alive") for view in views)
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         output = (await cluster.run(options.nodes[0], ["serf", "version"])).stdout.decode()
         return output.partition("\n")[0].removeprefix("Serf v")
 
@@ -117,5 +121,5 @@ class Serf(System):
             ),
         )
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 5.0  # an agent responds as soon as it runs

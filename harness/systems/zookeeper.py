@@ -120,11 +120,17 @@ class ZooKeeper(System):
         members = re.findall(
             r"(?m)^(?:server\.\d+|dynamicConfigFile)=.*", (await cluster.read(node, "zoo.cfg")).decode()
         )
-        entries = {"dataDir": f"{cluster.home(node)}/data", **CONFIGURATION, **(options.extra or {})}
+        entries = {
+            "dataDir": f"{cluster.get_home_directory(node)}/data",
+            **CONFIGURATION,
+            **(options.extra or {}),
+        }
         lines = [*(f"{name}={value}" for name, value in entries.items()), *members, ""]
         await cluster.write(node, "zoo.cfg", "\n".join(lines).encode())
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        server = zookeeper_jvm.build_java_launch_script(options, main, f"{cluster.home(node)}/zoo.cfg")
+        server = zookeeper_jvm.build_java_launch_script(
+            options, main, f"{cluster.get_home_directory(node)}/zoo.cfg"
+        )
         # A power cut may have discarded the id, so each start writes it.
         script = f"echo {_get_server_id(options, node)} > data/myid || exit; {_SYNC_SNAPSHOTS}; {server}"
         await cluster.start(node, ["sh", "-c", script], zookeeper_jvm.ENVIRONMENT)
@@ -134,7 +140,7 @@ class ZooKeeper(System):
         if not options.adopted:
             await zookeeper_jvm.create_class_archive(cluster, options, options.nodes[-1])
 
-    async def version(self, cluster: Cluster, options: Options) -> str:
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         found = re.search(r"version: ([\d.]+)", await _fetch_status(cluster, options.nodes[0]))
         return found[1] if found else ""
 
@@ -143,7 +149,7 @@ class ZooKeeper(System):
         statuses = await asyncio.gather(*(_fetch_status(cluster, node) for node in options.nodes))
         return all(re.search(r"Mode: (?!read-only)", status) for status in statuses)
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the leader with the highest epoch, which is the upper half of a transaction id."""
         statuses = await asyncio.gather(
             *(_fetch_status(cluster, node, _LOOKUP_SECONDS) for node in options.nodes)
@@ -155,7 +161,7 @@ class ZooKeeper(System):
         }
         return max(epochs, key=epochs.__getitem__, default=None)
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         """Return how many seconds the ensemble may take to recover from faults.
 
         This is the time to detect a dead leader, plus two election timeouts, plus a margin for slow JVM
@@ -167,11 +173,13 @@ class ZooKeeper(System):
         )
         return tick * (sync + 2 * init) / 1000 + 10.0
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 6.0  # a server detects the loss of its leader after 2 s, and an election takes 1 to 2 s
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(ZooKeeperKV, cluster.address(node), options.reads == "consistent")
+        return await cluster.create_client_in_network(
+            ZooKeeperKV, cluster.address(node), options.reads == "consistent"
+        )
 
     # --- Replicated
 
@@ -207,7 +215,7 @@ class ZooKeeper(System):
         async with asyncio.timeout(_RECONFIGURATION_SECONDS):
             await _ensure_server_role(cluster, options, node, None)
             await cluster.wipe(node)
-            await cluster.run(node, ["sh", "-c", 'rm -f -- "$0"/zoo.cfg.*', cluster.home(node)])
+            await cluster.run(node, ["sh", "-c", 'rm -f -- "$0"/zoo.cfg.*', cluster.get_home_directory(node)])
             await self.install(cluster, options, node)
             await _ensure_server_role(cluster, options, node, "participant")
 
@@ -229,15 +237,15 @@ class ZooKeeper(System):
 
         ZooKeeper itself picks the successor, which may be another node.
         """
-        leader = await self.leader(cluster, options)
+        leader = await self.fetch_leader_node(cluster, options)
         if leader not in (None, node):
             await _demote_and_promote_node(cluster, options, str(leader))
-        return await self.leader(cluster, options) == node
+        return await self.fetch_leader_node(cluster, options) == node
 
 
 @asynccontextmanager
 async def _open_admin_client(cluster: Cluster, node: str) -> AsyncIterator[Any]:
-    admin = await cluster.client(ZooKeeperAdmin, cluster.address(node))
+    admin = await cluster.create_client_in_network(ZooKeeperAdmin, cluster.address(node))
     try:
         yield admin
     finally:

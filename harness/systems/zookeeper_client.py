@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
@@ -62,7 +63,7 @@ class _Session:
             raise Indeterminate(f"{type(error).__name__} {error}") from error
 
 
-class ZooKeeperKV(_Session):
+class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
     """A workload's key-value client for ZooKeeper. It stores values as JSON.
 
     With `sync=True`, `read` first sends a `sync` request, which makes the server catch up with the leader.
@@ -102,7 +103,7 @@ class ZooKeeperKV(_Session):
             return False
         return True
 
-    def generate(self, name: str) -> int:
+    def generate_unique_id(self, name: str) -> int:
         return _parse_sequence_number(
             self._request("create", f"{_to_znode_path(name)}/", sequence=True, makepath=True)
         )
@@ -172,7 +173,7 @@ class ZooKeeperKV(_Session):
         self._locks[key] = znode
         return int(stat.czxid)
 
-    def use(self, key: str, token: int) -> None:
+    def write_under_lock(self, key: str, token: int) -> None:
         used = f"{_to_znode_path(key)}.used"
         try:
             last, stat = self._request("get", used)

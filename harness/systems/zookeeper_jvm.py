@@ -89,7 +89,9 @@ async def create_class_archive(cluster: Cluster, options: Options, node: str) ->
             f'{{ {dump} -XX:SharedArchiveFile="$new" && mv -f "$new" "$1" || rm -f "$new"; }}'
         )
         variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
-        await cluster.run(node, ["env", *variables, "sh", "-c", script, cluster.home(node), str(archive)], 60)
+        await cluster.run(
+            node, ["env", *variables, "sh", "-c", script, cluster.get_home_directory(node), str(archive)], 60
+        )
 
 
 def find_unknown_setting(options: Options) -> str | None:

@@ -80,7 +80,7 @@ CAPABILITIES: Mapping[str, str] = {
 """Every capability that a world can declare, with its description."""
 
 DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
-"""The Python packages that `Cluster.python` can import if the system declares none of its own."""
+"""The Python packages that `Cluster.get_python_command` can import if the system declares none of its own."""
 
 
 class SetupError(Exception):
@@ -153,7 +153,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
     A system adapter typically uses a cluster like this:
 
         await cluster.write(node, "server.conf", f"bind {cluster.address(node)}".encode())
-        await cluster.start(node, ["server", f"{cluster.home(node)}/server.conf"], env={})
+        await cluster.start(node, ["server", f"{cluster.get_home_directory(node)}/server.conf"], env={})
 
     A fault method raises InjectionError if `capabilities` lacks the fault. Every world implements this
     protocol, and `harness.worlds.conformance` tests an implementation.
@@ -170,18 +170,18 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         """Return the node's IPv4 address in the cluster's network.
 
         Use it in the system's configuration and in programs that run inside the cluster. The harness's own
-        process cannot reach the node at this address; it must use `connect` or `client`.
+        process cannot reach the node at this address; it must use `connect` or `create_client_in_network`.
         """
         ...
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         """Return the path of the node's home directory, as seen on the node.
 
         Its contents survive a kill. It has a subdirectory `data` from the start, to which disk faults apply.
         """
         ...
 
-    def python(self, node: str) -> Sequence[str]:
+    def get_python_command(self, node: str) -> Sequence[str]:
         """Return the command that runs Python on the node.
 
         That Python can import splitbrain, and the packages that the system under test lists in its
@@ -201,7 +201,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         """
         ...
 
-    def log(self, node: str) -> Path:
+    def get_log_path(self, node: str) -> Path:
         """Return the path, on the harness's machine, of the file that collects the output of the node's
         process.
 
@@ -246,7 +246,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         """Send SIGCONT to all paused processes on the node, if there are any."""
         ...
 
-    def running(self, node: str) -> bool:
+    def is_process_running(self, node: str) -> bool:
         """Return whether the node's process exists. A paused process counts as running."""
         ...
 
@@ -297,7 +297,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         """
         ...
 
-    async def reset(self, links: Iterable[Link]) -> int:
+    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
         """Reset the established TCP connections between the given pairs of nodes, and return their number.
 
         Both ends notice the reset at once. New connections are not affected.
@@ -329,11 +329,11 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         """Swap the `data` directories of two nodes, as if their disks were swapped. Both must be stopped."""
         ...
 
-    async def set_disk(self, node: str, condition: DiskCondition) -> None:
+    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
         """Make the node's disk slow, stalled, full, failing or read-only. "ordinary" restores it."""
         ...
 
-    async def has_written(self, node: str) -> bool:
+    async def has_written_to_disk(self, node: str) -> bool:
         """Return whether any process on the node has written to the `data` directory, or True if unknown.
 
         Disk faults affect only that directory, so they have no effect on a system that writes elsewhere.
@@ -369,7 +369,9 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         """
         ...
 
-    async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
         """Create the client `factory(*arguments)` inside the cluster's network, and return a proxy for it.
 
         Use this for client libraries that open their own sockets. Inside the network, both `address` and the
@@ -403,10 +405,10 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class ClusterWithShell(Protocol):
+class ClusterWithShell(Protocol, metaclass=KeepsOldNames):
     """A cluster on whose nodes the user can open a shell."""
 
-    def enter(self, node: str) -> str:
+    def build_shell_command(self, node: str) -> str:
         """Return a command line that opens a shell on the node. To run another program, replace the final
         `sh`."""
         ...
@@ -491,34 +493,38 @@ class BaseCluster(metaclass=KeepsOldNames):
     """A base class for clusters that support only some capabilities.
 
     Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and
-    `swap_disks_of_nodes` are implemented with shell commands, and `python` returns the harness's own
-    interpreter.
+    `swap_disks_of_nodes` are implemented with shell commands, and `get_python_command` returns the harness's
+    own interpreter.
     """
 
-    def python(self, node: str) -> Sequence[str]:
+    def get_python_command(self, node: str) -> Sequence[str]:
         return [sys.executable]
 
-    async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
         raise SetupError(f"{type(self).__name__} cannot {CAPABILITIES['clients']}")
 
     async def wipe(self, node: str) -> None:
         cluster = cast(Cluster, self)
-        empty = ["sh", "-c", 'rm -rf -- "$0" && mkdir "$0"', f"{cluster.home(node)}/data"]
+        empty = ["sh", "-c", 'rm -rf -- "$0" && mkdir "$0"', f"{cluster.get_home_directory(node)}/data"]
         (await cluster.run(node, empty)).check()
 
     async def swap_disks_of_nodes(self, node: str, other: str) -> None:
         cluster = cast(Cluster, self)
         packed = {}
         for one in (node, other):
-            packing = await cluster.run(one, ["tar", "--create", f"--directory={cluster.home(one)}", "data"])
+            packing = await cluster.run(
+                one, ["tar", "--create", f"--directory={cluster.get_home_directory(one)}", "data"]
+            )
             packed[one] = packing.check().stdout
         for one, content in ((node, packed[other]), (other, packed[node])):
             await cluster.write(one, "moved.tar", content)
             unpack = 'cd "$0" && mkdir moved && tar --extract --directory=moved --file=moved.tar'
-            (await cluster.run(one, ["sh", "-c", unpack, cluster.home(one)])).check()
+            (await cluster.run(one, ["sh", "-c", unpack, cluster.get_home_directory(one)])).check()
         for one in (node, other):  # only after both copies exist, so that neither can be lost
             replace = 'cd "$0" && rm -rf data && mv moved/data data && rm -r moved moved.tar'
-            (await cluster.run(one, ["sh", "-c", replace, cluster.home(one)])).check()
+            (await cluster.run(one, ["sh", "-c", replace, cluster.get_home_directory(one)])).check()
 
     def on_violation(self, callback: Callable[[str], None]) -> None:
         """Ignore the callback: this world does not check invariants."""
@@ -537,7 +543,7 @@ class BaseCluster(metaclass=KeepsOldNames):
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         raise make_unsupported_error(self, "loss", "duplication", "delay")
 
-    async def reset(self, links: Iterable[Link]) -> int:
+    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
         raise make_unsupported_error(self, "resets")
 
     async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
@@ -549,12 +555,12 @@ class BaseCluster(metaclass=KeepsOldNames):
     async def read_clock(self, node: str) -> float | None:
         raise make_unsupported_error(self, "clock reading")
 
-    async def set_disk(self, node: str, condition: DiskCondition) -> None:
+    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
         raise make_unsupported_error(
             self, "slow disk", "stalled disk", "full disk", "failing disk", "read-only disk"
         )
 
-    async def has_written(self, node: str) -> bool:
+    async def has_written_to_disk(self, node: str) -> bool:
         return True
 
     async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
@@ -642,7 +648,8 @@ class PackageInstallingWorld(Protocol):
     """
 
     packages: tuple[str, ...]
-    """Import names of the packages that the next cluster's `python` can import, with their dependencies."""
+    """Import names of the packages that the next cluster's `get_python_command` can import, with their
+    dependencies."""
 
 
 @runtime_checkable

@@ -1,7 +1,7 @@
 """An event loop that keeps the time of a cluster whose clocks run faster than the machine's.
 
 The schedule, the clients' timeouts and the history all take their time from the event loop, so none of them
-needs to know the speed. Only a wait for real work does: `stretch` keeps its real length.
+needs to know the speed. Only a wait for real work does: `convert_real_to_loop_seconds` keeps its real length.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def run(main: Coroutine[Any, Any, _Result]) -> _Result:
 
 
 @contextmanager
-def run_faster(factor: int) -> Iterator[None]:
+def speed_up_running_loop(factor: int) -> Iterator[None]:
     """Speed the running loop up within the block. Unless `factor` is 1, it must be a `FastLoop`."""
     if factor == 1:
         yield
@@ -79,7 +79,7 @@ def run_faster(factor: int) -> Iterator[None]:
         loop.set_factor(1)
 
 
-def stretch(real_seconds: float) -> float:
+def convert_real_to_loop_seconds(real_seconds: float) -> float:
     """Return the seconds of the running loop's time that pass in `real_seconds`."""
     loop = asyncio.get_running_loop()
     return real_seconds * loop.factor if isinstance(loop, FastLoop) else real_seconds

@@ -48,7 +48,8 @@ class Memory(metaclass=KeepsOldNames):
 
 
 class MemoryCluster(BaseCluster):
-    """A `Cluster` of in-memory nodes. `run`, `connect` and `client` need real nodes and raise SetupError."""
+    """A `Cluster` of in-memory nodes. `run`, `connect` and `create_client_in_network` need real nodes and
+    raise SetupError."""
 
     def __init__(self, nodes: tuple[str, ...], directory: Path) -> None:
         self.nodes = nodes
@@ -98,7 +99,7 @@ class MemoryCluster(BaseCluster):
     def address(self, node: str) -> str:
         return f"10.0.0.{self.nodes.index(node) + 1}"
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         return str(self._directory / node)
 
     async def write(self, node: str, name: str, data: bytes) -> None:
@@ -109,7 +110,7 @@ class MemoryCluster(BaseCluster):
     async def read(self, node: str, name: str) -> bytes:
         return (self._directory / node / name).read_bytes()
 
-    def log(self, node: str) -> Path:
+    def get_log_path(self, node: str) -> Path:
         return self._directory / node / "log"
 
     def on_exit(self, callback: Callable[[Exit], None]) -> None:
@@ -120,7 +121,7 @@ class MemoryCluster(BaseCluster):
     ) -> None:
         if node in self._running:
             raise SetupError(f"{node} is running already")
-        log = self.log(node)
+        log = self.get_log_path(node)
         log.parent.mkdir(parents=True, exist_ok=True)
         with log.open("a") as file:
             file.write(f"started: {' '.join(argv)}\n")
@@ -142,7 +143,7 @@ class MemoryCluster(BaseCluster):
         self._paused.discard(node)
         self._notify_change()
 
-    def running(self, node: str) -> bool:
+    def is_process_running(self, node: str) -> bool:
         return node in self._running
 
     async def run(
@@ -159,7 +160,9 @@ class MemoryCluster(BaseCluster):
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         raise SetupError("the memory world has no network")
 
-    async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
         raise SetupError("the memory world has no network")
 
     async def close(self) -> None:

@@ -73,26 +73,26 @@ class ResourceLimiter:
         self.paused = False
         """Whether a pause fault has stopped the processes. Throttling is suspended meanwhile."""
 
-    def set_limits(self, scarcity: ResourceLimits) -> None:
-        """Replace the current limits with `scarcity`. Raises OSError."""
+    def set_limits(self, limits: ResourceLimits) -> None:
+        """Replace the current limits with `limits`. Raises OSError."""
         import resource  # few nodes need it
 
-        self._share = scarcity.processor
+        self._share = limits.processor
         if self._stopped and not self.paused:
             self._signal_all(signal.SIGCONT)
         self._stopped, self._due = False, time.monotonic()
         self._restore_limits()
         for process in _list_processes():
             with suppress(ProcessLookupError, FileNotFoundError):
-                if scarcity.descriptors is not None:
+                if limits.descriptors is not None:
                     opened = set(map(int, os.listdir(f"/proc/{process}/fd")))
                     free = (number for number in itertools.count() if number not in opened)
-                    maximum = next(itertools.islice(free, scarcity.descriptors, None))
+                    maximum = next(itertools.islice(free, limits.descriptors, None))
                     self._impose_limit(process, resource.RLIMIT_NOFILE, maximum)
-                if scarcity.memory_mb is not None:
+                if limits.memory_mb is not None:
                     allocated = _read_status_field(process, "VmData") * 1024
                     self._impose_limit(
-                        process, resource.RLIMIT_DATA, allocated + int(scarcity.memory_mb * 2**20)
+                        process, resource.RLIMIT_DATA, allocated + int(limits.memory_mb * 2**20)
                     )
 
     def _impose_limit(self, process: int, limit: int, maximum: int) -> None:

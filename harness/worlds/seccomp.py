@@ -2,7 +2,7 @@
 
 A filter maps system call numbers to rules. A rule is a classic BPF program that ends in an action:
 
-    install_filter(assemble_filter({WRITE: if_argument_above(0, 2, give(NOTIFY))}))
+    install_filter(assemble_filter({WRITE: build_argument_above_rule(0, 2, build_return_rule(NOTIFY))}))
 
 A filter applies to the calling thread and all that it starts, and cannot be removed. A process may have
 several. If they disagree about a call, NOTIFY wins over TRACE, and TRACE over ALLOW.
@@ -35,28 +35,32 @@ _NUMBER_OFFSET, _ARCH_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16  # in struct seccomp_
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def give(action: int) -> bytes:
+def build_return_rule(action: int) -> bytes:
     """Return a rule that always gives `action`."""
-    return _encode(_RETURN, action)
+    return _encode_instruction(_RETURN, action)
 
 
-def if_argument_equals(index: int, value: int, rule: bytes, mask: int = 0xFFFFFFFF) -> bytes:
+def build_argument_equals_rule(index: int, value: int, rule: bytes, mask: int = 0xFFFFFFFF) -> bytes:
     """Return a rule that applies `rule` if the low 32 bits of an argument, under `mask`, equal `value`.
 
-    Like every `if_` rule, it otherwise falls through to the rule that is appended to it.
+    Like every conditional rule, it otherwise falls through to the rule that is appended to it.
     """
-    return _load_argument(index) + _encode(_AND, mask) + _branch(_JUMP_EQUAL, value, rule)
+    return (
+        _load_argument(index)
+        + _encode_instruction(_AND, mask)
+        + _build_conditional_jump(_JUMP_EQUAL, value, rule)
+    )
 
 
-def if_argument_above(index: int, value: int, rule: bytes) -> bytes:
+def build_argument_above_rule(index: int, value: int, rule: bytes) -> bytes:
     """Return a rule that applies `rule` if the low 32 bits of an argument, unsigned, exceed `value`."""
-    return _load_argument(index) + _branch(_JUMP_ABOVE, value, rule)
+    return _load_argument(index) + _build_conditional_jump(_JUMP_ABOVE, value, rule)
 
 
-def if_argument_is_null(index: int, rule: bytes) -> bytes:
+def build_null_argument_rule(index: int, rule: bytes) -> bytes:
     """Return a rule that applies `rule` if all 64 bits of an argument are zero."""
-    high_half = _encode(_LOAD, _ARGUMENTS_OFFSET + 8 * index + 4)
-    return if_argument_equals(index, 0, high_half + _branch(_JUMP_EQUAL, 0, rule))
+    high_half = _encode_instruction(_LOAD, _ARGUMENTS_OFFSET + 8 * index + 4)
+    return build_argument_equals_rule(index, 0, high_half + _build_conditional_jump(_JUMP_EQUAL, 0, rule))
 
 
 def assemble_filter(rules: Mapping[int, bytes]) -> bytes:
@@ -64,9 +68,16 @@ def assemble_filter(rules: Mapping[int, bytes]) -> bytes:
 
     It allows other calls, calls whose rule falls through, and all calls of 32-bit programs.
     """
-    calls = b"".join(_branch(_JUMP_EQUAL, number, rule + give(ALLOW)) for number, rule in rules.items())
-    check_arch = _encode(_LOAD, _ARCH_OFFSET) + _encode(_JUMP_EQUAL, _AUDIT_ARCH_X86_64, 1, 0) + give(ALLOW)
-    return check_arch + _encode(_LOAD, _NUMBER_OFFSET) + calls + give(ALLOW)
+    calls = b"".join(
+        _build_conditional_jump(_JUMP_EQUAL, number, rule + build_return_rule(ALLOW))
+        for number, rule in rules.items()
+    )
+    check_arch = (
+        _encode_instruction(_LOAD, _ARCH_OFFSET)
+        + _encode_instruction(_JUMP_EQUAL, _AUDIT_ARCH_X86_64, 1, 0)
+        + build_return_rule(ALLOW)
+    )
+    return check_arch + _encode_instruction(_LOAD, _NUMBER_OFFSET) + calls + build_return_rule(ALLOW)
 
 
 def install_filter(program: bytes, flags: int = 0) -> int:
@@ -95,14 +106,14 @@ def _set_filter(program: bytes, flags: int) -> int:
     return result
 
 
-def _encode(code: int, operand: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
+def _encode_instruction(code: int, operand: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
     return _INSTRUCTION.pack(code, skip_if_true, skip_if_false, operand)
 
 
 def _load_argument(index: int) -> bytes:
-    return _encode(_LOAD, _ARGUMENTS_OFFSET + 8 * index)
+    return _encode_instruction(_LOAD, _ARGUMENTS_OFFSET + 8 * index)
 
 
-def _branch(comparison: int, value: int, rule: bytes) -> bytes:
+def _build_conditional_jump(comparison: int, value: int, rule: bytes) -> bytes:
     """Return instructions that run `rule` if the comparison with the loaded word holds, and else skip it."""
-    return _encode(comparison, value, 0, len(rule) // _INSTRUCTION.size) + rule
+    return _encode_instruction(comparison, value, 0, len(rule) // _INSTRUCTION.size) + rule

@@ -54,7 +54,7 @@ class Skew:
         }
         return frozenset(capability for capability, amount in wrong.items() if amount)
 
-    def offset_ns_at(self, age_ns: int) -> int:
+    def compute_offset_ns(self, age_ns: int) -> int:
         """Return the wall clock's total offset, `age_ns` after the skew was applied."""
         off_ns = round(self.offset * 1e9) + (age_ns * round(self.drift * 2**32) >> 32)
         if self.strobe and age_ns // round(self.period * 1e9) % 2:
@@ -86,9 +86,9 @@ class Speed:
 
     def to_host_ns(self, cluster_ns: int) -> int:
         """Convert a time of the cluster's wall clock to the host's, rounding up."""
-        return self.host_ns + self.shorten(cluster_ns - self.cluster_ns)
+        return self.host_ns + self.to_host_duration(cluster_ns - self.cluster_ns)
 
-    def shorten(self, duration: int) -> int:
+    def to_host_duration(self, duration: int) -> int:
         """Convert a duration or a monotonic time of the cluster to the host's, rounding up."""
         return -(-duration // self.factor)
 

@@ -1,8 +1,9 @@
 """Invariant checks for complete agents of all datacenters that run in one simulator process.
 
 A simulator creates one `ClusterInvariantChecker` per cluster (see `impl.program` for the convention), reports
-every agent that starts or stops, and calls `observe` after every step. It checks cores and state
-machines, not the I/O layer: `raft.invariants`, `gossip.invariants`, and that equal logs produce equal states.
+every agent that starts or stops, and calls `check_invariants_after_step` after every step. It checks cores
+and state machines, not the I/O layer: `raft.invariants`, `gossip.invariants`, and that equal logs produce
+equal states.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ class InvariantViolated(Exception):
 class ClusterInvariantChecker:
     """A checker of the Raft and gossip invariants across all agents of one simulated cluster.
 
-    The simulator calls `observe` after each step, which raises InvariantViolated if an invariant is broken.
+    The simulator calls `check_invariants_after_step` after each step, which raises InvariantViolated if an
+    invariant is broken.
     """
 
     def __init__(self) -> None:
@@ -125,7 +127,7 @@ class ClusterInvariantChecker:
             self._nodes[server] = node
             self._raft[program.config.datacenter].record_stop(server)
 
-    def observe(self, node: str) -> None:
+    def check_invariants_after_step(self, node: str) -> None:
         """Raise InvariantViolated if any invariant has been violated. Call this after each step of an
         agent."""
         violations = [self._gossip.violation, *(raft.violation for raft in self._raft.values())]

@@ -133,6 +133,8 @@ def _list_custom_workload_names() -> list[str]:
 
 def _get_node_directory(self: Cluster, node: str) -> Path:
     warnings.warn(
-        "Cluster.directory is deprecated: use splitbrain.Cluster.home", DeprecationWarning, stacklevel=2
+        "Cluster.directory is deprecated: use splitbrain.Cluster.get_home_directory",
+        DeprecationWarning,
+        stacklevel=2,
     )
-    return Path(self.home(node))
+    return Path(self.get_home_directory(node))

@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.checkers import Checker
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import Verdict, worst
+from splitbrain.harness.verdict import Verdict, pick_most_severe_validity
 
 ADVICE = "is deprecated: call each checker, and combine the results with splitbrain.harness.verdict.worst"
 
@@ -40,7 +40,7 @@ class Compose:
         verdicts = [guarded(checker, history) for checker in self.checkers]
         if not verdicts:
             return Verdict(checker=self.name, valid="unknown", summary="There was nothing to check with.")
-        valid = worst(verdict.valid for verdict in verdicts)
+        valid = pick_most_severe_validity(verdict.valid for verdict in verdicts)
         # A broken promise outranks a system that did not recover.
         deciding = min(
             (one for one in verdicts if one.valid == valid), key=lambda one: one.outcome != "safety"

@@ -6,6 +6,7 @@ Rules
    harness calls the new name and so reaches an old override, and `super()` works with either name.
 2. Subclasses of the classes in `RENAMED` are completed when they are defined, together with their mixins.
    A duck-typed object is completed by `accept_old_names` where the harness receives it, and by `isinstance`.
+   A system's client is completed by `accept_old_client_names`.
 3. A class that uses the two names for different methods is refused: the harness would call the wrong one.
 
 This module also runs on nodes, with Python 3.10 and the standard library alone.
@@ -18,6 +19,7 @@ from __future__ import annotations
 from abc import ABCMeta, update_abstractmethods
 from contextlib import suppress
 from functools import partial
+from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Protocol
 from weakref import WeakKeyDictionary
 
@@ -37,11 +39,16 @@ _SYSTEM = {
     "operate": "perform_maintenance_operation",
     "replicas": "list_replica_nodes",
     "copy": "read_local_replica",
+    "leader": "fetch_leader_node",
+    "version": "fetch_running_version",
+    "fault_seconds": "get_fault_duration_seconds",
+    "recovery_bound": "get_max_recovery_seconds",
 }
 _WORKLOAD = {
     "probe": "make_probe_operation",
     "waits": "get_blocking_seconds",
     "followers": "create_online_checkers",
+    "recovery_seconds": "get_seconds_to_run_after_heal",
 }
 _WORLD = {
     "missing": "find_setup_problem",
@@ -57,6 +64,15 @@ _CLUSTER = {
     "set_trap": "set_crash_point",
     "clear_traps": "clear_crash_points",
     "exchange": "swap_disks_of_nodes",
+    "running": "is_process_running",
+    "home": "get_home_directory",
+    "python": "get_python_command",
+    "log": "get_log_path",
+    "client": "create_client_in_network",
+    "reset": "reset_tcp_connections",
+    "set_disk": "set_disk_condition",
+    "has_written": "has_written_to_disk",
+    "enter": "build_shell_command",
 }
 _ELLE_HISTORY = {
     "suspect": "narrow_to_cycle_candidates",
@@ -72,6 +88,10 @@ _ELLE_HISTORY = {
 _MODEL = {
     "holding": "make_state_from_value",
     "beginning": "with_initial_value",
+    "put": "compute_state_after_insertion",
+    "next": "peek_next_element",
+    "rest": "compute_state_after_removal",
+    "keys": "list_keys_in_history",
 }
 _ONLINE_CHECKER = {
     "event": "check_event",
@@ -80,6 +100,7 @@ _SIM_WATCH = {
     "started": "on_process_start",
     "stopped": "on_process_exit",
     "records": "classify_records",
+    "observe": "check_invariants_after_step",
 }
 _GOSSIP_POOL = {
     "input": "deliver_input",
@@ -93,6 +114,27 @@ _GOSSIP_POOL = {
     "start_acquainted": "start_agents_already_joined",
     "describe": "describe_member_views",
 }
+_EDGE_EXPLAINER = {
+    "reason": "explain_dependency",
+}
+CLIENT_METHODS = {
+    "use": "write_under_lock",
+    "change": "write_at_new_revision",
+    "notifications": "receive_notifications",
+    "nearest": "find_nearest_instances",
+    "distances": "estimate_round_trip_seconds",
+    "fire": "fire_event",
+    "events": "list_received_events",
+    "lead": "claim_leadership",
+    "leader": "read_leader_term",
+    "enter": "acquire_semaphore_slot",
+    "leave": "release_semaphore_slot",
+    "perform": "execute_one_shot_transaction",
+    "apply": "apply_to_collection",
+    "count": "read_counter_value",
+    "generate": "generate_unique_id",
+    "committed_offset": "fetch_committed_offset",
+}
 
 RENAMED = {
     "impl.simulation.gossip.pool.Pool": _GOSSIP_POOL,
@@ -101,7 +143,7 @@ RENAMED = {
     "checkers.linearizability.online.OnlineChecker": _ONLINE_CHECKER,
     "checkers.linearizability.online.OnlineRegisterChecker": _ONLINE_CHECKER,
     "checkers.online_set.OnlineSetChecker": _ONLINE_CHECKER,
-    "harness.worlds.sim.programs.Watch": _SIM_WATCH,
+    "harness.worlds.sim.programs.InvariantChecker": _SIM_WATCH,
     "harness.systems.System": _SYSTEM,
     "harness.systems.Reconfigurable": _SYSTEM,
     "harness.systems.Maintainable": _SYSTEM,
@@ -123,6 +165,31 @@ RENAMED = {
     "checkers.elle._history.HistoryWithDependencies": _ELLE_HISTORY,
     "checkers.elle.lists.ListAppendHistory": _ELLE_HISTORY,
     "checkers.elle.registers.RwRegisterHistory": _ELLE_HISTORY,
+    "harness.worlds.ClusterWithShell": _CLUSTER,
+    "checkers.elle.cases.EdgeExplainer": _EDGE_EXPLAINER,
+    "checkers.elle.lists.ListAppendExplainer": _EDGE_EXPLAINER,
+    "checkers.elle.registers.RwRegisterExplainer": _EDGE_EXPLAINER,
+    "harness.systems.clients.Revisioned": CLIENT_METHODS,
+    "harness.systems.clients.OneShotTransactions": CLIENT_METHODS,
+    "harness.systems.clients.Streaming": CLIENT_METHODS,
+    "harness.systems.clients.Collections": CLIENT_METHODS,
+    "harness.systems.clients.Counting": CLIENT_METHODS,
+    "harness.systems.clients.UniqueIds": CLIENT_METHODS,
+    "harness.systems.clients.Locking": CLIENT_METHODS,
+    "harness.systems.clients.Electing": CLIENT_METHODS,
+    "harness.systems.clients.Semaphores": CLIENT_METHODS,
+    "harness.systems.clients.Events": CLIENT_METHODS,
+    "harness.systems.clients.DatacenterFailover": CLIENT_METHODS,
+    "harness.systems.clients.LatencyEstimates": CLIENT_METHODS,
+    "harness.systems.consul_client.ConsulKV": CLIENT_METHODS,
+    "harness.systems.etcd_client.EtcdKV": CLIENT_METHODS,
+    "harness.systems.maelstrom.client.Client": CLIENT_METHODS,
+    "harness.systems.memory.MemoryKV": CLIENT_METHODS,
+    "harness.systems.mongodb_client.MongoKV": CLIENT_METHODS,
+    "harness.systems.postgres_client.PostgresClient": CLIENT_METHODS,
+    "harness.systems.pysyncobj.Client": CLIENT_METHODS,
+    "harness.systems.redis_client.RedisKV": CLIENT_METHODS,
+    "harness.systems.zookeeper_client.ZooKeeperKV": CLIENT_METHODS,
 }
 """For each class below `splitbrain`, the old and new names of its methods."""
 
@@ -185,9 +252,38 @@ def accept_old_names(implementation: object, protocol: type) -> None:
     # A method may also be assigned to the instance, or come from its `__getattr__`.
     own = getattr(implementation, "__dict__", {})
     for old, new in renamed.items():
-        is_delegated = not hasattr(implementation, new) and callable(getattr(implementation, old, None))
+        has_new = hasattr(type(implementation), new) or hasattr(implementation, new)  # evaluates no property
+        is_delegated = not has_new and callable(getattr(implementation, old, None))
         if callable(own.get(old)) or is_delegated:
-            own[new] = partial(_call_method, implementation, old)
+            own[new] = _forward_to_method(implementation, old)
+
+
+def accept_old_client_names(client: object) -> None:
+    """Make a system's client answer to both names of each method in `CLIENT_METHODS`.
+
+    A client inherits from no protocol, and may use an old name for a property. Its `__getattr__` may accept
+    every name, as that of an RPC stub does. It is then called by the old one.
+    """
+    cls, own = type(client), getattr(client, "__dict__", {})
+    renamed = {
+        old: new
+        for old, new in CLIENT_METHODS.items()
+        if not hasattr(cls, old) or callable(getattr(cls, old))
+    }
+    _add_aliases(cls, renamed)
+    for old, new in renamed.items():
+        is_defined = new in own or hasattr(cls, new)
+        if callable(own.get(old) if is_defined else getattr(client, old, None)):
+            own[new] = _forward_to_method(client, old)
+
+
+def _forward_to_method(implementation: object, name: str) -> partial[Any]:
+    is_async = iscoroutinefunction(getattr(implementation, name))
+    return partial(_await_method if is_async else _call_method, implementation, name)
+
+
+async def _await_method(implementation: object, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+    return await _call_method(implementation, name, *arguments, **keywords)
 
 
 def _call_method(implementation: object, name: str, /, *arguments: Any, **keywords: Any) -> Any:

@@ -3,13 +3,13 @@
 import pytest
 
 from splitbrain.checkers.bank import Bank
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.locks import Locks
 from splitbrain.checkers.membership.coordinates import Coordinates
 from splitbrain.checkers.membership.gossip import Gossip
-from splitbrain.checkers.membership.indexes import Indexes
+from splitbrain.checkers.membership.indexes import LookupIndexes
 from splitbrain.checkers.membership.rumours import Rumours
-from splitbrain.checkers.versions.servers import Servers
+from splitbrain.checkers.versions.servers import ServerLocalReads
 from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.checkers.versions.watch import Watch
@@ -20,8 +20,8 @@ from splitbrain.checkers.versions.watch import Watch
     [
         ("sessions", Sessions(SINGLE)),
         ("sessions:monotonic-reads,causal", Sessions(["monotonic-reads", "causal"])),
-        ("servers", Servers()),
-        ("servers:one-sequence", Servers(one_sequence=True)),
+        ("servers", ServerLocalReads()),
+        ("servers:one-sequence", ServerLocalReads(one_sequence=True)),
         ("locks:fencing", Locks(fencing=True)),
         ("locks:15", Locks(lease_seconds=15.0)),
         ("bank:100", Bank(100)),
@@ -34,13 +34,13 @@ from splitbrain.checkers.versions.watch import Watch
         ("gossip:10,20", Gossip(10.0, 20.0)),
         ("gossip:10,20,30", Gossip(10.0, 20.0, remember=30.0)),
         ("rumours:2", Rumours(2.0)),
-        ("indexes", Indexes()),
-        ("indexes:stale", Indexes(fresh=False)),
+        ("indexes", LookupIndexes()),
+        ("indexes:stale", LookupIndexes(fresh=False)),
         ("coordinates:0.2,0.5", Coordinates(0.2, 0.5)),
     ],
 )
 def test_a_name_and_its_argument_make_a_checker(name: str, checker: object) -> None:
-    assert checker_named(name) == checker
+    assert build_checker_by_name(name) == checker
 
 
 @pytest.mark.parametrize(
@@ -67,4 +67,4 @@ def test_a_name_and_its_argument_make_a_checker(name: str, checker: object) -> N
 )
 def test_a_wrong_argument_is_told(name: str, complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
-        checker_named(name)
+        build_checker_by_name(name)

@@ -9,7 +9,7 @@ import numpy as np
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from splitbrain.checkers.coarse_clocks import CoarseClocks
+from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.history.op import TYPE_CODES
@@ -80,7 +80,7 @@ def operations(draw: st.DrawFn) -> list[Operation]:
 def test_a_history_is_accused_only_if_no_order_of_events_at_one_time_explains_it(
     operations: list[Operation],
 ) -> None:
-    verdict = CoarseClocks(Linearizable("register")).check(joined(operations))
+    verdict = TiedTimestampWrapper(Linearizable("register")).check(joined(operations))
     if verdict.valid != "unknown":
         assert (verdict.valid == "valid") == explained(operations)
 
@@ -96,12 +96,12 @@ def test_where_times_differ_a_history_is_judged_once() -> None:
             return Verdict(checker=self.name, valid="invalid", summary="")
 
     apart: list[Operation] = [(0, 1, 3, 1), (0, 4, 7, 2), (1, 2, 5, None), (1, 6, 8, None)]
-    assert CoarseClocks(Counting()).check(joined(apart)).valid == "invalid"
+    assert TiedTimestampWrapper(Counting()).check(joined(apart)).valid == "invalid"
     assert len(asked) == 1
 
 
 def test_evidence_names_the_events_of_the_history_as_it_was_read() -> None:
     stale = joined([(0, 4, 5, 1), (0, 5, 6, 2), (1, 4, 5, None), (1, 5, 6, None), (1, 8, 9, None)])
-    [evidence] = CoarseClocks(Linearizable("register")).check(stale).evidence
+    [evidence] = TiedTimestampWrapper(Linearizable("register")).check(stale).evidence
     assert evidence.accused is not None
     assert (stale.ops[evidence.accused].time, stale.ops[evidence.accused].process) == (8, 1)

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.harness.history import NEMESIS, History
 from splitbrain.harness.verdict import Verdict
@@ -85,4 +85,4 @@ def test_stale_answers_are_judged_only_where_all_servers_are_within_reach(record
 
 
 def test_the_command_line_names_it() -> None:
-    assert checker_named("discovery:20") == Discovery(20.0)
+    assert build_checker_by_name("discovery:20") == Discovery(20.0)

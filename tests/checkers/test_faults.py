@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers.faults import Faults
+from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness.faults.timeline import ClusterCondition
 from splitbrain.harness.history import NEMESIS, History, Op
 from tests.support.fault_histories import CUT, HEAL, NODES, SECOND, judge
@@ -62,7 +62,7 @@ def test_a_store_that_writes_elsewhere_than_to_the_disk_whose_power_is_cut_is_to
     verdict = judge(cut, (7.0, "stop-power", {"nodes": ["n1"]}), served=NODES, asked=("power",))
     assert verdict.valid == "unknown"
     assert "Nothing was ever written to the disk of n1" in verdict.summary
-    assert "`cluster.home(node)/data`" in verdict.summary
+    assert "`cluster.get_home_directory(node)/data`" in verdict.summary
 
 
 def test_a_limit_that_nobody_ran_into_is_no_fault_and_its_end_tells_so() -> None:
@@ -77,7 +77,7 @@ def test_a_limit_that_nobody_ran_into_is_no_fault_and_its_end_tells_so() -> None
 
 def test_of_kinds_that_were_drawn_one_that_took_effect_is_enough() -> None:
     history = History([Op(i, i, "info", NEMESIS, "start-kill", value={"nodes": ["n1"]}) for i in range(2)])
-    assert Faults([frozenset({"kill", "disk"})], NODES, NODES).check(history).valid == "valid"
+    assert FaultEffectiveness([frozenset({"kill", "disk"})], NODES, NODES).check(history).valid == "valid"
 
 
 def test_a_majority_that_was_together_while_nobody_was_served_is_unknown_with_the_stretch_that_shows_it() -> (
@@ -144,9 +144,12 @@ def test_where_nobody_could_be_expected_to_serve_nothing_is_made_of_it(
 
 def test_a_run_that_was_ended_before_its_first_fault_is_not_blamed_for_it() -> None:
     history = History([Op(0, 0, "invoke", 0, "read"), Op(1, SECOND, "ok", 0, "read")])
-    verdict = Faults([frozenset({"kill"})], NODES, NODES, time_limit=12.0).check(history)
+    verdict = FaultEffectiveness([frozenset({"kill"})], NODES, NODES, time_limit=12.0).check(history)
     assert (verdict.valid, verdict.summary) == ("valid", "The run was ended before the first fault.")
-    assert Faults([frozenset({"kill"})], NODES, NODES, time_limit=1.0).check(history).valid == "unknown"
+    assert (
+        FaultEffectiveness([frozenset({"kill"})], NODES, NODES, time_limit=1.0).check(history).valid
+        == "unknown"
+    )
 
 
 def test_without_faults_there_is_nothing_to_say() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers.membership.indexes import Indexes
+from splitbrain.checkers.membership.indexes import LookupIndexes
 from splitbrain.harness.history import NEMESIS, History
 
 Recorded = Callable[..., History]
@@ -31,12 +31,12 @@ def history_of(recorded: Recorded, *parts: list[Row]) -> History:
 
 def test_an_index_that_rises_with_each_change_is_right(recorded: Recorded) -> None:
     history = history_of(recorded, look(1, 5, "a"), look(2, 7, "a b"), look(3, 7, "b a", "n2"), look(4, 9))
-    verdict = Indexes().check(history)
+    verdict = LookupIndexes().check(history)
     assert (verdict.valid, verdict.summary) == ("valid", "4 answers had 3 indexes, which never went back.")
 
 
 def test_an_index_that_goes_back_is_caught(recorded: Recorded) -> None:
-    verdict = Indexes().check(history_of(recorded, look(1, 5, "a"), look(2, 1)))
+    verdict = LookupIndexes().check(history_of(recorded, look(1, 5, "a"), look(2, 1)))
     assert verdict.valid == "invalid"
     assert verdict.summary == (
         'The index went back on key web: process 10 on n1 found ["a"] (1.000 s to 1.100 s) at index 5, and '
@@ -47,12 +47,12 @@ def test_an_index_that_goes_back_is_caught(recorded: Recorded) -> None:
 
 def test_answers_at_the_same_time_have_no_order(recorded: Recorded) -> None:
     history = history_of(recorded, look(1, 5, "a", took=2), look(2, 4))
-    assert Indexes().check(history).valid == "valid"
+    assert LookupIndexes().check(history).valid == "valid"
 
 
 def test_one_index_cannot_stand_for_two_answers(recorded: Recorded) -> None:
     """Who waits for a later one would not hear of the change."""
-    verdict = Indexes().check(history_of(recorded, look(1, 5, "a"), look(2, 5, "a b", "n2")))
+    verdict = LookupIndexes().check(history_of(recorded, look(1, 5, "a"), look(2, 5, "a b", "n2")))
     assert (verdict.valid, verdict.evidence[0].details) == ("invalid", {"kind": "two answers"})
 
 
@@ -65,11 +65,11 @@ def test_where_answers_may_be_stale_each_server_goes_forward_while_it_lives(
     recorded: Recorded, second: str, between: list[Row], valid: str
 ) -> None:
     history = history_of(recorded, look(1, 5, "a"), between, look(2, 4, node=second))
-    assert Indexes(fresh=False).check(history).valid == valid
-    assert Indexes().check(history).valid == "invalid"
+    assert LookupIndexes(fresh=False).check(history).valid == valid
+    assert LookupIndexes().check(history).valid == "invalid"
 
 
 def test_without_indexes_there_is_nothing_to_judge(recorded: Recorded) -> None:
     history = history_of(recorded, look(1, 0, "a"), look(2, 0))
-    assert Indexes().check(history).valid == "unknown"
-    assert Indexes(required=False).check(history).valid == "valid"
+    assert LookupIndexes().check(history).valid == "unknown"
+    assert LookupIndexes(required=False).check(history).valid == "valid"

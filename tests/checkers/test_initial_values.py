@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 
 from splitbrain.checkers._common.values import INFER_INITIAL, make_hashable
-from splitbrain.checkers.catalogue import checker_named, validate_initial_option
+from splitbrain.checkers.catalogue import build_checker_by_name, validate_initial_option
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict
@@ -215,6 +215,6 @@ def test_what_cannot_have_been_there_at_first_is_refused(model: str, initial: An
 
 
 def judged(model: str, history: History, initial: Any) -> Verdict:
-    checker = checker_named(model, initial=initial)
+    checker = build_checker_by_name(model, initial=initial)
     assert checker is not None
     return checker.check(history)

@@ -12,7 +12,7 @@ from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
 from splitbrain.harness.report.formatting import build_headline, describe_consistency_models
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.verdict import Models
 
 # Two transactions at once at PostgreSQL's repeatable read: each reads both lists, and appends to one.
@@ -54,7 +54,7 @@ def held_to(model: str, workload: Workload = "list-append") -> Isolation:
 def test_snapshot_isolation_that_was_promised_is_kept_whatever_else_is_not(
     recorded: Callable[..., History],
 ) -> None:
-    results = judge(recorded(*WRITE_SKEW), [held_to("snapshot-isolation")], [])
+    results = check_history_and_decide_outcome(recorded(*WRITE_SKEW), [held_to("snapshot-isolation")], [])
     assert results.outcome == "allowed"
     assert build_headline(results)[:2] == ("Snapshot isolation held", "kept")
     assert list(describe_consistency_models(results)) == [
@@ -67,7 +67,7 @@ def test_snapshot_isolation_that_was_promised_is_kept_whatever_else_is_not(
 def test_postgresql_keeps_what_its_repeatable_read_promises_and_no_more() -> None:
     """Recorded from PostgreSQL 15.18: it calls snapshot isolation by that name."""
     history = formats.read(HISTORIES / "postgresql-repeatable-read.json")
-    results = judge(history, [held_to("snapshot-isolation")], [])
+    results = check_history_and_decide_outcome(history, [held_to("snapshot-isolation")], [])
     word, tone, why = build_headline(results)
     assert (word, tone) == ("Snapshot isolation held", "kept")
     assert why.endswith("among 120 transactions (G2-item found, which is allowed).")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.leases import Leases
 from splitbrain.harness.history import History, Op
 
@@ -102,4 +102,4 @@ def test_a_history_that_proves_nothing_is_unknown(operations, reason):
 
 
 def test_the_catalogue_takes_the_grace():
-    assert (checker_named("leases"), checker_named("leases:15")) == (Leases(), Leases(15))
+    assert (build_checker_by_name("leases"), build_checker_by_name("leases:15")) == (Leases(), Leases(15))

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.delivery import Delivery
 from splitbrain.checkers.locks import Locks
 from splitbrain.checkers.unique_ids import UniqueIds
@@ -179,10 +179,10 @@ def test_locks_of_several_keys_are_apart(recorded: Recorded) -> None:
 
 
 def test_the_checkers_are_named_on_the_command_line() -> None:
-    assert checker_named("locks") == Locks()
-    assert checker_named("locks:fencing") == Locks(fencing=True)
-    assert checker_named("locks:1.5") == Locks(lease_seconds=1.5)
-    assert checker_named("unique-ids:increasing") == UniqueIds(increasing=True)
-    assert checker_named("delivery:producer") == Delivery(order="producer")
+    assert build_checker_by_name("locks") == Locks()
+    assert build_checker_by_name("locks:fencing") == Locks(fencing=True)
+    assert build_checker_by_name("locks:1.5") == Locks(lease_seconds=1.5)
+    assert build_checker_by_name("unique-ids:increasing") == UniqueIds(increasing=True)
+    assert build_checker_by_name("delivery:producer") == Delivery(order="producer")
     with pytest.raises(ValueError, match="may only be 'increasing'"):
-        checker_named("unique-ids:sorted")
+        build_checker_by_name("unique-ids:sorted")

@@ -13,7 +13,7 @@ from splitbrain.checkers.linearizability.models import (
     Call,
     ModelFailed,
     UnknownModel,
-    model_named,
+    build_model_by_name,
 )
 
 Did = tuple[str, Any, Any]
@@ -22,7 +22,7 @@ Did = tuple[str, Any, Any]
 
 def possible(name: str, *calls: Any) -> bool:
     """Whether these can be done one after another."""
-    model = model_named(name)
+    model = build_model_by_name(name)
     state: Any = model.initial
     for call in calls:
         state = model.step(state, Call(*call))
@@ -164,7 +164,7 @@ def test_elements_without_an_order_are_said() -> None:
 
 def test_every_model_says_what_it_is() -> None:
     for name in (*MODELS, "semaphore:2"):
-        model = model_named(name)
+        model = build_model_by_name(name)
         assert type(model).__doc__
         assert model.read_only <= model.functions
 
@@ -172,7 +172,7 @@ def test_every_model_says_what_it_is() -> None:
 @pytest.mark.parametrize("name", ["semaphore", "semaphore:0", "semaphore:many", "mutex:many"])
 def test_arguments_that_a_model_cannot_take_are_refused(name: str) -> None:
     with pytest.raises(UnknownModel, match=f"^model '{name}': "):
-        model_named(name)
+        build_model_by_name(name)
 
 
 OWN = '''
@@ -239,7 +239,7 @@ def test_a_model_of_ones_own_is_a_class_and_its_arguments(own: Path) -> None:
 )
 def test_a_model_that_is_none_is_refused_with_what_is_wrong(own: Path, name: str, why: str) -> None:
     with pytest.raises(UnknownModel, match=why):
-        model_named(name)
+        build_model_by_name(name)
 
 
 def test_the_documentation_has_every_model() -> None:

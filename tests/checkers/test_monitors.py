@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.linearizability.models import model_named
+from splitbrain.checkers.linearizability.models import build_model_by_name
 from splitbrain.checkers.linearizability.monitors import (
     CallColumns,
     MonitorCannotDecide,
@@ -367,10 +367,10 @@ def test_what_a_monitor_cannot_decide_is_searched(
     recorded: Recorded, model: str, operations: list[Rows], why: str
 ) -> None:
     history = recorded(*sorted((row for rows in operations for row in rows), key=lambda row: row[0]))
-    monitor = find_monitor_for_model(model_named(model))
+    monitor = find_monitor_for_model(build_model_by_name(model))
     assert monitor is not None
     with pytest.raises(MonitorCannotDecide, match=why):
-        monitor(CallColumns.of(history, model_named(model), np.arange(len(history.operations))))
+        monitor(CallColumns.of(history, build_model_by_name(model), np.arange(len(history.operations))))
     verdict = Linearizable(model).check(history)
     assert (verdict.valid, verdict.details["keys by search"]) == ("valid", 1)
 

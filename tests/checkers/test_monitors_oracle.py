@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model, model_named
+from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model, build_model_by_name
 from splitbrain.harness.history import History, Op, OpType
 from tests.support import campaigns
 from tests.support.steps import Choices, choices
@@ -36,7 +36,7 @@ STEPS = choices(clients=4, most=24)
 
 def history_from(choices: Choices, name: str, begin: Begin, result: Callable[..., Any]) -> History:
     """What the choices say. `result(model, state, f, argument, values, how)` is a right result, mostly."""
-    model = model_named(name)
+    model = build_model_by_name(name)
     state = model.initial
     events: list[Op] = []
     busy: dict[int, tuple[Op, tuple[Any, bool] | None]] = {}
@@ -130,7 +130,7 @@ def order_exists(history: History, model: Model) -> bool:
 
 def agree(history: History, name: str) -> str:
     """The checker says what the oracle says, and its evidence is enough."""
-    model = model_named(name)
+    model = build_model_by_name(name)
     expected = order_exists(history, model)
     verdict = Linearizable(model=name, time_limit=10).check(history)
     nothing = not any(op.type == "ok" for op in history.ops)
@@ -153,7 +153,7 @@ def agree(history: History, name: str) -> str:
 
 
 def container(choices: Choices, name: str, *, unique: bool = True) -> History:
-    model: Any = model_named(name)
+    model: Any = build_model_by_name(name)
 
     def begin(what: int, how: int, values: list[Any]) -> tuple[str, Any]:
         if what % 2:
@@ -166,7 +166,7 @@ def container(choices: Choices, name: str, *, unique: bool = True) -> History:
             return argument
         if name == "unordered-queue":
             return next((held[-1] for held in sorted(state) if held), None)
-        return model.next(state)
+        return model.peek_next_element(state)
 
     return history_from(choices, name, begin, result)
 

@@ -272,7 +272,7 @@ def test_a_follower_remembers_no_more_than_can_still_matter() -> None:
             index += 1
         key = follower._keys["x"]
         assert key is not None
-        largest = max(largest, follower.kept, len(key.stairs))
+        largest = max(largest, follower.stored_version_count, len(key.stairs))
     assert largest < 3 * online._FORGET_AFTER
 
 

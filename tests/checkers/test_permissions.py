@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.harness.generator import PENDING, Context
 from splitbrain.harness.history import History, Op
 from splitbrain.workloads.permissions import PermissionGenerator
@@ -32,7 +32,7 @@ def check(operations):
     for process, (f, key, argument, outcome, result) in enumerate(operations):
         ops.append(Op(len(ops), len(ops), "invoke", process, f, key, argument))
         ops.append(Op(len(ops), len(ops), outcome, process, f, key, result))
-    return checker_named("permissions").check(History(ops))
+    return build_checker_by_name("permissions").check(History(ops))
 
 
 GRANTED = [assign(), permit("r")]
@@ -127,7 +127,7 @@ def simulate(seed, forgets_revocations):
         else:
             continue
         generator = generator.update(context, ops[-1])
-    return checker_named("permissions").check(History(ops))
+    return build_checker_by_name("permissions").check(History(ops))
 
 
 @pytest.mark.parametrize("seed", range(5))

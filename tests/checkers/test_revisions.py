@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.versions.revisions import Revisions
 from splitbrain.harness.history import History, Op
 
@@ -134,7 +134,7 @@ def test_a_gap_in_dense_revisions_needs_a_crashed_write():
     assert [one.kind for one in check([*gap, crashed(c=1)], dense=True).evidence] == ["revision-jump"]
     assert check([crashed(c=1), *gap], dense=True).valid == "valid"
     assert check([crashed(c=1), *gap, write(6, b=3)], dense=True).valid == "invalid"
-    assert checker_named("revisions:stale,dense") == Revisions(fresh=False, dense=True)
+    assert build_checker_by_name("revisions:stale,dense") == Revisions(fresh=False, dense=True)
 
 
 def test_a_fault_of_the_store_is_reported_before_those_of_watches():
@@ -178,7 +178,10 @@ def test_only_a_read_may_be_stale_where_reads_are_not_fresh():
     assert check(stale, fresh=False).valid == "allowed"
     verdict = check([*stale, write(1, [], c=None)], fresh=False)
     assert (verdict.valid, [one.kind for one in verdict.evidence]) == ("invalid", ["decreasing-revision"])
-    assert (checker_named("revisions"), checker_named("revisions:stale")) == (Revisions(), Revisions(False))
+    assert (build_checker_by_name("revisions"), build_checker_by_name("revisions:stale")) == (
+        Revisions(),
+        Revisions(False),
+    )
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from splitbrain.checkers.versions.servers import Servers
+from splitbrain.checkers.versions.servers import ServerLocalReads
 from splitbrain.harness.history import NEMESIS, History
 from tests.support import campaigns
 
@@ -40,14 +40,14 @@ def test_a_server_may_lag_as_far_as_it_likes(recorded: Recorded) -> None:
         *did(5, 1, "read", 1, "x", "n2"),
         *did(6, 1, "read", 2, "y", "n2"),
     ]
-    verdict = Servers().check(recorded(*rows))
+    verdict = ServerLocalReads().check(recorded(*rows))
     assert verdict.valid == "valid", verdict
     assert "in 2 reads" in verdict.summary
 
 
 def test_a_server_that_goes_back_on_a_key_is_caught(recorded: Recorded) -> None:
     rows = [*WRITTEN, *did(4, 1, "read", 3, "x", "n2"), *did(5, 2, "read", 1, "x", "n2")]
-    verdict = Servers().check(recorded(*rows))
+    verdict = ServerLocalReads().check(recorded(*rows))
     assert verdict.valid == "invalid"
     assert verdict.summary == (
         "n2 broke monotonic-reads on key x: process 1 on n2 read 3 (4.000 s to 4.500 s), and then process 2 "
@@ -63,14 +63,14 @@ def test_another_server_may_be_behind(recorded: Recorded) -> None:
         *did(5, 2, "read", 1, "x", "n3"),
         *did(6, 2, "read", 2, "y", "n3"),
     ]
-    assert Servers().check(recorded(*rows)).valid == "valid"
+    assert ServerLocalReads().check(recorded(*rows)).valid == "valid"
 
 
 def test_a_server_that_shows_a_write_and_lacks_an_earlier_one_of_another_key_is_caught(
     recorded: Recorded,
 ) -> None:
     rows = [*WRITTEN, *did(4, 1, "read", 4, "y", "n2"), *did(5, 1, "read", 1, "x", "n2")]
-    verdict = Servers().check(recorded(*rows))
+    verdict = ServerLocalReads().check(recorded(*rows))
     assert verdict.valid == "invalid"
     assert "n2 broke prefix on key x" in verdict.summary
     assert "1 had been overwritten before 4 was written" in verdict.summary
@@ -84,7 +84,7 @@ def test_reads_that_overlap_have_no_order(recorded: Recorded) -> None:
         *did(5, 2, "read", 3, "x", "n2"),
         (6, 1, "ok", "read", 1, "x", "n2"),
     ]
-    assert Servers().check(recorded(*rows)).valid != "invalid"
+    assert ServerLocalReads().check(recorded(*rows)).valid != "invalid"
 
 
 def test_back_and_forth_between_concurrent_writes_is_caught_though_their_order_is_not_known(
@@ -97,8 +97,8 @@ def test_back_and_forth_between_concurrent_writes_is_caught_though_their_order_i
         (1, 1, "ok", "write", 2, "x", "n1"),
     ]
     there = [*did(2, 2, "read", 1, "x", "n2"), *did(3, 2, "read", 2, "x", "n2")]
-    assert Servers().check(recorded(*concurrent, *there)).valid == "valid"
-    verdict = Servers().check(recorded(*concurrent, *there, *did(4, 3, "read", 1, "x", "n2")))
+    assert ServerLocalReads().check(recorded(*concurrent, *there)).valid == "valid"
+    verdict = ServerLocalReads().check(recorded(*concurrent, *there, *did(4, 3, "read", 1, "x", "n2")))
     assert verdict.valid == "invalid" and "the server went back" in verdict.summary
 
 
@@ -118,8 +118,8 @@ def test_versions_order_what_time_does_not(recorded: Recorded) -> None:
         *did(4, 4, "read", 1, "x", "n2", 6),
     ]
     history = recorded(*concurrent, *seen)
-    assert Servers().check(history).valid == "valid"
-    verdict = Servers(one_sequence=True).check(history)
+    assert ServerLocalReads().check(history).valid == "valid"
+    verdict = ServerLocalReads(one_sequence=True).check(history)
     assert verdict.valid == "invalid"
     assert "1 was overwritten at version 7, and what the server had shown has version 8" in verdict.summary
 
@@ -134,10 +134,10 @@ def test_a_server_that_died_begins_anew(recorded: Recorded, fault: str) -> None:
     ]
     before, after = did(4, 1, "read", 3, "x", "n2"), did(9, 1, "read", 1, "x", "n2")
     history = recorded(*WRITTEN, *before, *killed, *after, *did(10, 1, "read", 1, "x", "n2"))
-    assert Servers().check(history).valid == "valid"
+    assert ServerLocalReads().check(history).valid == "valid"
     other = [row if row[4:] == () else (*row[:4], {"nodes": ["n3"]}) for row in killed]
     if fault in ("kill", "power"):
-        assert Servers().check(recorded(*WRITTEN, *before, *other, *after)).valid == "invalid"
+        assert ServerLocalReads().check(recorded(*WRITTEN, *before, *other, *after)).valid == "invalid"
 
 
 @given(st.integers(0, 10**9))
@@ -149,7 +149,7 @@ def test_a_server_that_died_begins_anew(recorded: Recorded, fault: str) -> None:
 )
 def test_honest_servers_are_never_accused(replicated: Callable[..., Any], seed: int) -> None:
     history = replicated(seed).history
-    assert Servers(one_sequence=True).check(history).valid != "invalid"
+    assert ServerLocalReads(one_sequence=True).check(history).valid != "invalid"
 
 
 @given(st.integers(0, 10**9))
@@ -165,17 +165,17 @@ def test_a_server_that_forgets_is_caught_if_versions_are_told(
             if early.node == late.node and early.key == late.key and early.index < begun[late.index]:
                 ops = list(history.ops)
                 ops[late.index] = msgspec.structs.replace(late, value=None, version=0)
-                assert Servers(one_sequence=True).check(History(ops)).valid == "invalid"
+                assert ServerLocalReads(one_sequence=True).check(History(ops)).valid == "invalid"
                 return
 
 
 def test_only_the_named_nodes_are_judged(recorded: Recorded) -> None:
     rows = [*WRITTEN, *did(4, 1, "read", 3, "x", "n2"), *did(5, 2, "read", 1, "x", "n2")]
-    assert Servers(nodes=("n1",)).check(recorded(*rows)).valid == "unknown"
+    assert ServerLocalReads(nodes=("n1",)).check(recorded(*rows)).valid == "unknown"
 
 
 def test_without_reads_or_nodes_nothing_is_known(recorded: Recorded) -> None:
-    assert Servers().check(recorded()).valid == "unknown"
-    assert "no server was read twice" in Servers().check(recorded(*WRITTEN)).summary
+    assert ServerLocalReads().check(recorded()).valid == "unknown"
+    assert "no server was read twice" in ServerLocalReads().check(recorded(*WRITTEN)).summary
     homeless = [(0, 0, "invoke", "read", None), (1, 0, "ok", "read", None)]
-    assert "which node it talked to" in Servers().check(recorded(*homeless)).summary
+    assert "which node it talked to" in ServerLocalReads().check(recorded(*homeless)).summary

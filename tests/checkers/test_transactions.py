@@ -85,14 +85,14 @@ def test_a_process_that_takes_too_long_is_ended_and_the_verdict_is_unknown(
 
 @pytest.mark.alone  # it has to say so in time
 def test_a_process_that_says_that_it_compiles_has_longer(stale: History, tmp_path: Path) -> None:
-    before = COMPILATION.seconds()
+    before = COMPILATION.get_compilation_seconds()
     slow = script(
         tmp_path,
         f"import sys, time\nprint({f'elle-py: {COMPILING_MESSAGE}'!r}, file=sys.stderr, flush=True)\n"
         """time.sleep(2)\nprint('{"valid?": true}')""",
     )
     assert Transactions(command=slow, time_limit=1.0).check(stale).valid == "valid"
-    assert COMPILATION.seconds() > before + 1.0, "and no other deadline pays for it"
+    assert COMPILATION.get_compilation_seconds() > before + 1.0, "and no other deadline pays for it"
 
 
 def test_a_process_that_needs_too_much_memory_makes_it_unknown(stale: History, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from splitbrain.checkers.unpromised import Hoped, restrict_checker_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import build_headline
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems import Exemption, Promise
 
@@ -31,7 +31,7 @@ def counter(shown: int) -> History:
 
 
 def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
-    results = judge(counter(0), [Hoped(Counter())], [])
+    results = check_history_and_decide_outcome(counter(0), [Hoped(Counter())], [])
     assert results.outcome == "allowed"
     assert results.verdicts[0].evidence == Counter().check(counter(0)).evidence != []
     assert build_headline(results)[:2] == (
@@ -41,7 +41,7 @@ def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
 
 
 def test_a_hope_that_is_kept_is_valid() -> None:
-    assert judge(counter(1), [Hoped(Counter())], []).outcome == "valid"
+    assert check_history_and_decide_outcome(counter(1), [Hoped(Counter())], []).outcome == "valid"
 
 
 def history(*steps: tuple[Any, ...]) -> History:
@@ -139,7 +139,10 @@ def test_an_outage_counts_unless_the_fault_ends_the_promise_to_recover(
     recorded = history(("add", 1), *fault(kind, "n1"), ("read", [1]))
     outage = Problem("recovery", "no operation succeeded on n1")
     assert (
-        judge(recorded, [restrict_checker_to_promise(SetFull(), promise, NODES)], [outage]).outcome == outcome
+        check_history_and_decide_outcome(
+            recorded, [restrict_checker_to_promise(SetFull(), promise, NODES)], [outage]
+        ).outcome
+        == outcome
     )
 
 
@@ -171,4 +174,9 @@ def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at
         SetFull(), Promise("x", unless=(Exemption("power cut", recovers=False),)), NODES
     )
     run = history(("add", 1), *fault("power", "n1"), ("read", [1]))
-    assert judge(run, [checker], [Problem("crash", "n3 ended on its own", at)]).outcome == outcome
+    assert (
+        check_history_and_decide_outcome(
+            run, [checker], [Problem("crash", "n3 ended on its own", at)]
+        ).outcome
+        == outcome
+    )

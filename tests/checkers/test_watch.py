@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.versions.watch import Watch
 from splitbrain.harness.history import NEMESIS, History
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
 from tests.support import campaigns
 
@@ -125,8 +125,11 @@ def test_an_answer_that_is_overdue_though_nothing_changed_is_caught(recorded: Re
 
 def test_an_overdue_watch_is_no_violation_if_the_servers_had_crashed(recorded: Recorded) -> None:
     history = history_of(recorded, FIRST, watch(2, 4.2, 5, (7, 2)), write(4, 2), watch(5, 16.7, 7, (7, 2)))
-    assert judge(history, [CHECKER], []).outcome == "invalid"
-    assert judge(history, [CHECKER], [Problem("crash", "n1 and n2 exited")]).outcome == "crashed"
+    assert check_history_and_decide_outcome(history, [CHECKER], []).outcome == "invalid"
+    assert (
+        check_history_and_decide_outcome(history, [CHECKER], [Problem("crash", "n1 and n2 exited")]).outcome
+        == "crashed"
+    )
 
 
 def test_a_spurious_wake_up_is_allowed(recorded: Recorded) -> None:

@@ -1,8 +1,11 @@
 """Classes that implement or override a renamed method under its old name are still called."""
 
 import asyncio
+import inspect
+import socket
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import dataclass, field
 from importlib import import_module
 from random import Random
@@ -13,13 +16,15 @@ import msgspec
 import pytest
 
 from splitbrain import ROOT, Maintainable, Operation, Options, Reconfigurable, Replicated, System, Workload
-from splitbrain._compat.renamed import RENAMED, KeepsOldNames, accept_old_names
+from splitbrain._compat.renamed import RENAMED, KeepsOldNames, accept_old_client_names, accept_old_names
 from splitbrain.checkers.linearizability.models import Counter, Model
 from splitbrain.harness import registry
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.keys import KeyPrefixClient
+from splitbrain.harness.systems.memory import Memory, MemoryKV
 from splitbrain.harness.test import Environment, get_online_checkers
 from splitbrain.harness.worlds import HostDependentWorld
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
+from splitbrain.harness.worlds.real import client_proxy
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
 from splitbrain.impl.simulation.gossip.pool import Pool
 from splitbrain.workloads.register import Register
@@ -198,7 +203,7 @@ def test_a_run_calls_duck_typed_classes_by_their_old_names(tmp_path):
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     called = set(done.stdout.splitlines()[-1].split())
-    assert {"missing", "form", "kv", "settled", "replicas", "copy", "probe"} <= called
+    assert {"missing", "form", "kv", "settled", "replicas", "copy", "probe", "recovery_bound"} <= called
 
 
 def test_a_model_may_have_a_base_with_its_own_metaclass():
@@ -230,3 +235,56 @@ def test_a_patch_of_an_instance_is_undone():
         accept_old_names(system, System)
         assert system.get_data_file_patterns("log") == ("patched",)
     assert system.get_data_file_patterns("log") == Memory().files("log")
+
+
+class OldCounter:
+    async def count(self, key):
+        return f"old {key}"
+
+    @property
+    def leader(self):
+        raise KeyError("not connected")
+
+
+class OldOverride(MemoryKV):
+    def __init__(self):
+        pass
+
+    count = OldCounter.count
+
+
+class OldStub:
+    """Sends any method's name to a server, which knows only the old one."""
+
+    def __getattr__(self, name):
+        async def call(key):
+            return {"count": f"old {key}"}[name]
+
+        return call
+
+
+@pytest.mark.parametrize(
+    "make", [OldCounter, OldOverride, OldStub, lambda: SimpleNamespace(count=OldCounter().count)]
+)
+def test_a_client_with_an_old_method_name_answers_to_both_also_below_a_prefix(make):
+    accept_old_client_names(client := make())
+    for wrapped, expected in ((client, "old k"), (KeyPrefixClient("run/", make()), "old run/k")):
+        for method in (wrapped.count, wrapped.read_counter_value):
+            assert inspect.iscoroutinefunction(method)
+            assert asyncio.run(method("k")) == expected
+
+
+def test_a_proxy_of_a_client_with_both_names_is_accepted(tmp_path):
+    async def count_through_proxy():
+        ours, theirs = socket.socketpair()
+        command = [sys.executable, "-m", client_proxy.MODULE, str(theirs.fileno())]
+        with theirs:
+            process = await asyncio.create_subprocess_exec(*command, pass_fds=[theirs.fileno()], cwd=ROOT)
+        try:
+            with closing(await client_proxy.ClientHost.from_socket(ours, tmp_path / "log")) as host:
+                accept_old_client_names(client := await host.create_client(OldOverride, ()))
+                return [await client.count("k"), await client.read_counter_value("k")]
+        finally:
+            await process.wait()
+
+    assert asyncio.run(count_through_proxy()) == ["old k", "old k"]

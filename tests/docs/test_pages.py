@@ -83,7 +83,11 @@ def test_a_generated_page_is_current(script):
         ("systems.md", registry.SYSTEMS),
         (
             "faults.md",
-            [*catalogue.registry(), *catalogue.list_unsurvivable_fault_factories(), *partition.TARGETS],
+            [
+                *catalogue.list_nemesis_factories(),
+                *catalogue.list_unsurvivable_fault_factories(),
+                *partition.TARGETS,
+            ],
         ),
     ],
     ids=["workloads", "systems", "faults"],

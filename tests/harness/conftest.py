@@ -84,7 +84,7 @@ class Registers:
     def make_probe_operation(self) -> Operation:
         return Operation("read", key=0)
 
-    def recovery_seconds(self, test: Test) -> float:
+    def get_seconds_to_run_after_heal(self, test: Test) -> float:
         return self.recovery
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:

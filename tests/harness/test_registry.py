@@ -41,7 +41,7 @@ class Complete(System):
     def promises(self, options): ...
     async def start(self, cluster, options, node): ...
     async def await_ready(self, cluster, options, timeout): ...
-    def recovery_bound(self, options): ...
+    def get_max_recovery_seconds(self, options): ...
 
 class Nameless(Complete):
     def __init__(self):
@@ -80,13 +80,14 @@ def test_ones_own_class_is_found_in_the_current_directory(own: str) -> None:
 @pytest.mark.parametrize(
     ("name", "lacking"),
     [
-        ("Forgetful", "recovery_bound"),
+        ("Forgetful", "get_max_recovery_seconds"),
         (
             "Structural",
-            "await_ready, datacenters_max, draw_random_settings, fault_seconds, find_setup_problem, "
-            "get_data_file_patterns, has_finished_recovering, install, join_nodes_into_cluster, leader, "
+            "await_ready, datacenters_max, draw_random_settings, fetch_leader_node, fetch_running_version, "
+            "find_setup_problem, get_data_file_patterns, get_fault_duration_seconds, "
+            "get_max_recovery_seconds, has_finished_recovering, install, join_nodes_into_cluster, "
             "list_deliberate_bugs, membership_bounds, open_key_value_client, read_member_statuses, "
-            "recovery_bound, settings, start, version",
+            "settings, start",
         ),
     ],
 )

@@ -10,7 +10,7 @@ from splitbrain.harness.worlds.conformance.suite import PROBE_ARGUMENTS
 
 class ProbeSystem(Memory):
     async def start(self, cluster, options, node):
-        await cluster.start(node, [*cluster.python(node), *PROBE_ARGUMENTS], {})
+        await cluster.start(node, [*cluster.get_python_command(node), *PROBE_ARGUMENTS], {})
 
 
 async def append_until_killed(probes):

@@ -63,7 +63,7 @@ def test_whose_log_has_rotted_starts_again_in_the_end_and_reads_it(tmp_path: Pat
         assert not cluster.exits
         assert await disks.invoke(environment, Operation("stop-disk")) == {"nodes": ["n2"]}
         assert [(ended.node, ended.expected) for ended in cluster.exits] == [("n2", True)]
-        assert cluster.running("n2")
+        assert cluster.is_process_running("n2")
 
     on_cluster(tmp_path, work)
 
@@ -100,13 +100,13 @@ def test_a_limit_that_nobody_ran_into_hit_nobody(said: str | None, lacked: list[
             """It takes no more than that."""
 
         cluster.apply_resource_limits = starve  # type: ignore[method-assign]
-        cluster.log("n2").write_text("an earlier fault: too many open files\n")
+        cluster.get_log_path("n2").write_text("an earlier fault: too many open files\n")
         descriptors = package("descriptors").nemesis
         await descriptors.invoke(environment, Operation("start-descriptors", {"nodes": ["n2"]}))
         if said is None:
             cluster.crash("n2", "exit status 1")
         else:
-            with cluster.log("n2").open("a") as log:
+            with cluster.get_log_path("n2").open("a") as log:
                 log.write(said)
         told = await descriptors.invoke(environment, Operation("stop-descriptors"))
         assert told["lacked"] == lacked

@@ -25,7 +25,7 @@ from tests.support.nemeses import Watched, on_cluster
             {},
             NO_LIMITS,
         ),
-        (DiskNemesis(), "disk", "set_disk", {"condition": "full"}, "ordinary"),
+        (DiskNemesis(), "disk", "set_disk_condition", {"condition": "full"}, "ordinary"),
     ],
     ids=["memory", "disk"],
 )
@@ -45,7 +45,7 @@ def test_all_who_were_harmed_are_whole_in_the_end_and_who_ended_of_it_runs_again
         await cluster.kill("n1")
         cluster.exits.append(Exit("n1", "exit status 1", expected=False))  # by itself
         assert (await nemesis.invoke(environment, Operation(f"stop-{kind}")))["nodes"] == ["n1"]
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
         assert state == {"n1": whole, "n2": whole}
 
     on_cluster(tmp_path, work)

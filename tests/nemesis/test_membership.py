@@ -38,7 +38,7 @@ class Nodes:
     def __init__(self) -> None:
         self.up = set(self.nodes)
 
-    def running(self, node: str) -> bool:
+    def is_process_running(self, node: str) -> bool:
         return node in self.up
 
     async def kill(self, node: str) -> None:

@@ -55,7 +55,7 @@ def test_a_paused_node_gets_its_messages_in_another_order_and_other_faults_stay(
             while not set(tags) <= (received := await probes.ask("n2", "received")).keys():
                 pass
         assert [tag for tag in received if tag in tags] != tags
-        await probes.assert_passing(set(ALL_LINKS) - {("n1", "n3")})
+        await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n3")})
         assert await inject(pause, "start-pause", started) == started, "a replay holds the messages too"
         await inject(network, "stop-network")
         await verifier.verify_fault("start-pause", started)
@@ -67,9 +67,9 @@ def test_a_hold_is_verified_and_healed(tmp_path):
     async def scenario(probes, inject, verifier):
         network = NetworkNemesis()
         started = await inject(network, "start-network", {"links": "from-one", "held": True})
-        await probes.assert_passing({link for link in ALL_LINKS if link[0] != "n2"})
+        await probes.assert_only_links_work({link for link in ALL_LINKS if link[0] != "n2"})
         await inject(network, "stop-network")
-        await probes.assert_passing(ALL_LINKS)
+        await probes.assert_only_links_work(ALL_LINKS)
         with pytest.raises(InjectionError, match="recorded as held"):
             await verifier.verify_fault("start-network", started)
 

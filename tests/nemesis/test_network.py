@@ -35,7 +35,7 @@ def test_links_that_flap_are_cut_and_whole_by_turns_until_they_are_healed(tmp_pa
                     received = await probes.ask("n2", "received")
                     turns = [arrived for arrived, _ in groupby(one in received for one in sent)]
             await network.invoke(environment, Operation("stop-network"))
-            await probes.assert_passing(ALL_LINKS)
+            await probes.assert_only_links_work(ALL_LINKS)
         finally:
             await cluster.close()
 

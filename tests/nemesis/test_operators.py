@@ -179,7 +179,7 @@ def test_a_real_node_runs_another_program_until_it_goes_back(tmp_path: Path) -> 
     async def work(cluster: Cluster, environment: Environment) -> None:
         async def says(text: str) -> None:
             async with asyncio.timeout(10):
-                while cluster.log("n1").read_text() != text:  # noqa: ASYNC110
+                while cluster.get_log_path("n1").read_text() != text:  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
 
         upgrade = UpgradeNemesis()
@@ -188,7 +188,7 @@ def test_a_real_node_runs_another_program_until_it_goes_back(tmp_path: Path) -> 
         await says("old\nnew\n")
         await upgrade.invoke(environment, Operation("stop-upgrade", "all"))
         await says("old\nnew\nold\n")
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
         assert all(ended.expected for ended in cluster.exits)
 
     options = Options(nodes=("n1",), servers=1, upgrade_to=("sh -c 'echo new; exec sleep 1000'",))
@@ -287,12 +287,12 @@ def test_proconsul_goes_over_to_what_its_files_define_and_keeps_what_was_registe
 
 def test_a_fault_comes_when_a_line_appears_and_hits_who_said_it(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
-        cluster.log("n4").write_text("snapshot 1 taken\n")  # before anybody waits for it
+        cluster.get_log_path("n4").write_text("snapshot 1 taken\n")  # before anybody waits for it
         kill = EventTriggeredNemesis(KillNemesis(), "log:snapshot")
         killing = asyncio.create_task(kill.invoke(environment, Operation("start-kill", "one")))
         await asyncio.sleep(0.05)
         assert not killing.done()
-        with cluster.log("n3").open("a") as log:
+        with cluster.get_log_path("n3").open("a") as log:
             log.write("all is well\nsnapshot 2 taken\n")
         told = await killing
         assert (told["nodes"], told["moment"]) == (["n3"], "log:snapshot")
@@ -304,11 +304,11 @@ def test_a_fault_comes_when_a_line_appears_and_hits_who_said_it(tmp_path: Path) 
 
 def test_a_fault_comes_right_after_an_election_which_is_seen_to(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
-        before = await environment.system.leader(cluster, environment.options)
+        before = await environment.system.fetch_leader_node(cluster, environment.options)
         leaders = iter([before, None, before, "n2", "n2"])  # the same one again is no other
 
         class Electing(Memory):
-            async def leader(self, cluster: Cluster, options: Options) -> str | None:
+            async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
                 return next(leaders)
 
         environment = replace(environment, system=Electing())

@@ -80,7 +80,7 @@ def test_a_hold_that_outlives_its_pause_stays_in_the_timeline(tmp_path):
         await run.inject("start-pause", "held-one")
         await run.inject("start-kill", {"nodes": ["n1"]})
         await run.inject("stop-kill")
-        await run.probes.assert_passing({link for link in ALL_LINKS if link[1] != "n1"})
+        await run.probes.assert_only_links_work({link for link in ALL_LINKS if link[1] != "n1"})
         assert not list_cluster_conditions(run.history)[-1].is_fault_free
         await run.inject("stop-pause")
         assert list_cluster_conditions(run.history)[-1].is_fault_free

@@ -138,7 +138,7 @@ def test_every_kind_of_partition_cuts_what_it_says_and_heals(target: str, tmp_pa
         told = await partition.invoke(environment, Operation("start-partition", target))
         assert told["target"] == target
         assert {tuple(link) for link in told["cut"]} == cluster.cuts[-1] != frozenset()
-        leader = await environment.system.leader(cluster, environment.options)
+        leader = await environment.system.fetch_leader_node(cluster, environment.options)
         assert leader is not None or target in ("one-way",)  # some majority is left
         assert await partition.invoke(environment, Operation("stop-partition")) == {"cut": []}
         assert cluster.cuts[-1] == frozenset()
@@ -220,7 +220,7 @@ def test_faults_of_datacenters_are_drawn_only_where_there_are_several() -> None:
 
 def test_a_partition_of_the_leader_is_of_the_leader(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
-        leader = await environment.system.leader(cluster, environment.options)
+        leader = await environment.system.fetch_leader_node(cluster, environment.options)
         await package("partition").nemesis.invoke(environment, Operation("start-partition", "leader"))
         assert {link for link in cluster.cuts[-1] if leader not in link} == set()
         assert len(cluster.cuts[-1]) == 8
@@ -253,7 +253,7 @@ def test_a_node_that_is_killed_while_paused_and_cut_off_comes_back_whole(tmp_pat
         made = package("all")
         for f, target in (("start-pause", "all"), ("start-partition", "leader"), ("start-kill", "all")):
             await made.nemesis.invoke(environment, Operation(f, target))
-        assert not any(cluster.running(node) for node in NODES)
+        assert not any(cluster.is_process_running(node) for node in NODES)
         for f in ("stop-partition", "stop-pause", "stop-kill"):
             await made.nemesis.invoke(environment, Operation(f))
         assert all(cluster.is_responsive(node) for node in NODES)
@@ -296,7 +296,7 @@ def test_the_next_leader_is_the_one_after_the_present_one_however_long_nobody_le
         return answers.pop(0)
 
     async def work(cluster: Watched, environment: Environment) -> None:
-        monkeypatch.setattr(MemorySystem, "leader", next_answer)
+        monkeypatch.setattr(MemorySystem, "fetch_leader_node", next_answer)
         told = await package(kind).nemesis.invoke(environment, Operation(f"start-{kind}", "next-leader"))
         hit = told["nodes"] if kind == "kill" else sorted({a for a, b in told["cut"] if b == "n1"})
         assert hit == ["n2"] and not answers
@@ -325,7 +325,10 @@ def test_what_is_spelt_out_and_cannot_be_done_is_no_fault_that_was_done(
 
 
 def test_what_any_nemesis_does_can_be_written_into_a_scenario() -> None:
-    for factory in {**nemesis.registry(), **nemesis.list_unsurvivable_fault_factories()}.values():
+    for factory in {
+        **nemesis.list_nemesis_factories(),
+        **nemesis.list_unsurvivable_fault_factories(),
+    }.values():
         made = factory(5, nemesis.FaultTiming(15.0), Random(1), ALL)
         assert made.nemesis.fs - {CHECK_OFFSETS} <= values.FAULTS
 
@@ -371,9 +374,9 @@ def test_a_node_is_started_once_though_the_ends_of_two_faults_want_it(tmp_path: 
             assert sprung is not None
             sprung()
             await asyncio.sleep(0.005 if not taken else 0.05)
-            assert not cluster.running("n1"), "it is being started, or is another one's to start"
+            assert not cluster.is_process_running("n1"), "it is being started, or is another one's to start"
             await made.invoke(environment, Operation("stop-kill"))
-            assert cluster.running("n1")
+            assert cluster.is_process_running("n1")
             await made.invoke(environment, Operation("stop-crash-point"))
 
     on_cluster(tmp_path, work)
@@ -432,23 +435,25 @@ def test_a_world_that_knows_no_records_has_traps_for_any_flush_and_spares_who_is
     async def work(cluster: Watched, environment: Environment) -> None:
         traps = package("crash-point", real).nemesis
         told = await traps.invoke(environment, Operation("start-crash-point", ["voters", "written", "any"]))
-        assert not cluster.running(told["leader"])
+        assert not cluster.is_process_running(told["leader"])
         assert sorted(cluster.traps) == told["nodes"]
         assert len(told["nodes"]) == 2 and told["leader"] not in told["nodes"], "the others are elected"
         await traps.invoke(environment, Operation("stop-crash-point"))
         leader, _ = await targets.choose_leader(environment)
         told = await traps.invoke(environment, Operation("start-crash-point", ["writers", "written", "any"]))
-        assert len(told["nodes"]) == 3 and leader in told["nodes"] and cluster.running(leader)
+        assert len(told["nodes"]) == 3 and leader in told["nodes"] and cluster.is_process_running(leader)
         sprung = cluster.traps[leader]
         assert sprung is not None
         await cluster.kill(leader)
         sprung()
         async with asyncio.timeout(10):
             while True:
-                if cluster.running(leader):
+                if cluster.is_process_running(leader):
                     break
                 await asyncio.sleep(0.01)
-        assert [node for node in NODES if cluster.running(node)] == told["nodes"], "the others would know"
+        assert [node for node in NODES if cluster.is_process_running(node)] == told["nodes"], (
+            "the others would know"
+        )
         await traps.invoke(environment, Operation("stop-crash-point"))
 
     on_cluster(tmp_path, work)
@@ -628,7 +633,7 @@ def test_those_who_go_on_after_a_succession_have_few_in_common_with_those_who_we
         partitions = package("partition").nemesis
         going_on = []
         for target in ("succession", "successor"):
-            led = await environment.system.leader(cluster, environment.options)
+            led = await environment.system.fetch_leader_node(cluster, environment.options)
             done = await partitions.invoke(environment, Operation("start-partition", target))
             lost = {sender for sender, receiver in done["cut"] if receiver not in {led}} - {led}
             sides = {node: {r for s, r in done["cut"] if s == node} for node in NODES[:servers]}
@@ -641,7 +646,9 @@ def test_those_who_go_on_after_a_succession_have_few_in_common_with_those_who_we
 
 
 def test_a_default_run_has_time_for_a_whole_succession() -> None:
-    timing = nemesis.FaultTiming(Register.time_limit, MemorySystem().fault_seconds(Options(NODES, 5)))
+    timing = nemesis.FaultTiming(
+        Register.time_limit, MemorySystem().get_fault_duration_seconds(Options(NODES, 5))
+    )
     for seed in range(50):
         made = nemesis.build_package("partition", capabilities=ALL, nodes=5, timing=timing, seed=seed)
         targets = [event.value for event in starts(made)]
@@ -651,7 +658,7 @@ def test_a_default_run_has_time_for_a_whole_succession() -> None:
 
 def test_a_fault_does_not_wait_for_the_leader_of_a_system_that_names_none(tmp_path: Path) -> None:
     class Leaderless(MemorySystem):
-        leader = System.leader
+        leader = System.fetch_leader_node
 
     async def work(cluster: Watched, environment: Environment) -> None:
         environment = replace(environment, system=Leaderless())

@@ -153,7 +153,7 @@ def test_reigns_are_short_in_one_of_four_and_never_where_faults_must_last() -> N
 
 @given(seed=st.integers(0, 2**32))
 def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_between_them(seed: int) -> None:
-    seconds = Proconsul().fault_seconds(Options(("n1",), 1))
+    seconds = Proconsul().get_fault_duration_seconds(Options(("n1",), 1))
     times = [
         time_of(one) / SECOND
         for one in schedule_faults("kill", TARGETS, FaultTiming(12.0, seconds), Random(seed))

@@ -111,7 +111,7 @@ def test_a_node_that_another_fault_has_killed_stays_down(tmp_path):
         await inject("start-kill", {"nodes": ["n1"]})
         await asyncio.sleep(0.05)
         assert (await inject("stop-syscall"))["nodes"] == []
-        assert not probes.cluster.running("n1")
+        assert not probes.cluster.is_process_running("n1")
 
     run_on_probe(tmp_path, "syscall,kill", scenario)
 

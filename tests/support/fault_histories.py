@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.checkers.faults import Faults
+from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.verdict import Verdict
 
@@ -45,7 +45,9 @@ def judge(
             for index, (at, (process, kind, f, value, node)) in enumerate(events)
         ]
     )
-    return Faults([frozenset({kind}) for kind in asked], NODES, NODES, seconds=seconds).check(history)
+    return FaultEffectiveness([frozenset({kind}) for kind in asked], NODES, NODES, seconds=seconds).check(
+        history
+    )
 
 
 CUT = (2.0, "start-partition", ALONE)

@@ -52,7 +52,7 @@ class Watched(MemoryCluster):
         if len(self.shaped) == 4:
             self.shaped_often.set()
 
-    async def reset(self, links: Any) -> int:
+    async def reset_tcp_connections(self, links: Any) -> int:
         return len(set(links))
 
     async def cut(self, links: Any) -> None:

@@ -61,7 +61,7 @@ def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
     record = msgspec.structs.replace(record, extra={}, reads="consistent")
     store.write_test(directory, record)
     history = History.read(directory / "history.jsonl")
-    results = checking.judge(history, build_checkers(build_test(record)), problems)
+    results = checking.check_history_and_decide_outcome(history, build_checkers(build_test(record)), problems)
     store.write_results(directory, results)
     return record, results
 

@@ -79,7 +79,7 @@ def test_sessions_exclude_nobody_for_sure_and_tokens_do(monkeypatch: pytest.Monk
     async def unguarded(self: ConsulKV, key: str, token: int) -> None:
         await self.write(f"{key}/used", token)
 
-    monkeypatch.setattr(ConsulKV, "use", unguarded)
+    monkeypatch.setattr(ConsulKV, "write_under_lock", unguarded)
     open_to_all = run()
     assert open_to_all.failure == "invalid: locks"
     assert "Stale token accepted" in open_to_all.results.summary

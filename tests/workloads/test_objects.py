@@ -74,7 +74,7 @@ def test_most_appends_to_a_log_can_race_with_the_next_one() -> None:
 
 
 class Database:
-    """An `Interactive` client that notes what it is asked."""
+    """An `InteractiveTransactions` client that notes what it is asked."""
 
     def __init__(self, held: Mapping[str, Any], broken: Mapping[str, Exception]) -> None:
         self.values = dict(held)

@@ -81,7 +81,7 @@ class CallColumns:
         return len(self.rows)
 
     @property
-    def crashed(self) -> NDArray[np.bool_]:
+    def crashed_mask(self) -> NDArray[np.bool_]:
         crashed: NDArray[np.bool_] = self.finish == self.horizon
         return crashed
 
@@ -109,6 +109,9 @@ class CallColumns:
     are = mask_operations_by_function
     of = from_history
     violation = build_violation
+
+    # The names of earlier releases.
+    crashed = crashed_mask
 
 
 Monitor = Callable[[CallColumns], Violation | None]

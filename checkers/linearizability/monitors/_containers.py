@@ -69,7 +69,7 @@ class ElementLifetimes:
         return len(self.put)
 
     @property
-    def missing(self) -> NDArray[np.bool_]:
+    def never_removed_mask(self) -> NDArray[np.bool_]:
         return self.take < 0
 
     @property
@@ -174,8 +174,8 @@ def build_container_history(calls: CallColumns) -> ContainerHistory | Violation:
     assert isinstance(model, Queue)
     puts = np.flatnonzero(calls.mask_operations_by_function(model.puts))
     takes = calls.mask_operations_by_function(model.takes)
-    crashed = np.flatnonzero(takes & calls.crashed)
-    others = np.flatnonzero(~calls.mask_operations_by_function(model.puts) & ~calls.crashed)
+    crashed = np.flatnonzero(takes & calls.crashed_mask)
+    others = np.flatnonzero(~calls.mask_operations_by_function(model.puts) & ~calls.crashed_mask)
     arguments, results = calls.arguments(puts), calls.results(others)
     if None in arguments:
         raise ModelFailed(f"{model.puts} null: null is what an empty container gives")
@@ -269,8 +269,8 @@ def find_possibly_empty_moments(container: ContainerHistory) -> NDArray[np.bool_
     Moment i is the time between the history's events i and i + 1.
     """
     elements, horizon = container.elements, container.calls.horizon
-    inside = elements.select(elements.certainly_present & ~elements.missing)
-    missing = elements.select(elements.missing)
+    inside = elements.select(elements.certainly_present & ~elements.never_removed_mask)
+    missing = elements.select(elements.never_removed_mask)
 
     def count_events_up_to_each_moment(moments: Moments) -> NDArray[np.int64]:
         return np.cumsum(np.bincount(moments, minlength=horizon))
@@ -336,12 +336,12 @@ def find_elements_proving_non_empty(
     - the removals of unknown outcome, which are too few to account for all elements of the second list.
     """
     elements = container.elements
-    certain = candidates[~elements.missing[candidates]] if len(container.crashed) else candidates
+    certain = candidates[~elements.never_removed_mask[candidates]] if len(container.crashed) else candidates
     chosen, gaps = find_fewest_elements_covering_period(elements.select(certain), begin, end)
     if not gaps:
         return certain[chosen].tolist(), [], []
     crashed = container.find_crashed_removals_before(gaps[-1])
-    missing = candidates[elements.missing[candidates]]
+    missing = candidates[elements.never_removed_mask[candidates]]
     missing = missing[np.argsort(elements.put_finish[missing], kind="stable")]
     return certain[chosen].tolist(), missing[: len(crashed) + 1].tolist(), crashed
 

@@ -33,7 +33,7 @@ def check_lock(calls: CallColumns) -> Violation | None:
     acquires = calls.mask_operations_by_function("acquire")
     _, process = np.unique(calls.operations.process, return_inverse=True)
     found, at, other, hold_of, holds = group_into_ownership_periods(
-        acquires, process, calls.crashed, model.reentrant
+        acquires, process, calls.crashed_mask, model.reentrant
     )
     if found == NOT_HELD:
         summary = f"{calls.describe(at)}, but it did not hold the lock."

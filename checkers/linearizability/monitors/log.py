@@ -69,7 +69,7 @@ def _assign_appends_to_offsets(calls: CallColumns) -> _LogRecords | Violation:
     results are not enough to determine the assignment.
     """
     appends = calls.mask_operations_by_function("append")
-    text = np.flatnonzero(appends & ~calls.crashed)
+    text = np.flatnonzero(appends & ~calls.crashed_mask)
     reads, tails = (
         np.flatnonzero(calls.mask_operations_by_function("read")),
         np.flatnonzero(calls.mask_operations_by_function("tail")),
@@ -102,7 +102,7 @@ def _assign_appends_to_offsets(calls: CallColumns) -> _LogRecords | Violation:
     )
     if wrong is not None:
         return wrong
-    spare = np.setdiff1d(np.flatnonzero(appends & calls.crashed), append)
+    spare = np.setdiff1d(np.flatnonzero(appends & calls.crashed_mask), append)
     gaps = np.flatnonzero(append < 0)
     append[gaps] = spare[: len(gaps)]
     nothing, short = ~found & (places < length), lengths < length
@@ -148,7 +148,7 @@ def _assign_crashed_appends_to_offsets(
     code_of = np.full(len(calls), -1, np.int64)
     code_of[appends], code_of[reads] = codes[: len(appends)], codes[len(appends) :]
     candidates: dict[int, list[int]] = {}
-    for at in appends[calls.crashed[appends]].tolist():
+    for at in appends[calls.crashed_mask[appends]].tolist():
         candidates.setdefault(int(code_of[at]), []).append(at)
     witness: dict[int, int] = {}  # per offset, the read that saw a crashed append's record
     untold = append_at_offset[read_offsets] < 0

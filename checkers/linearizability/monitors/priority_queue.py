@@ -57,7 +57,7 @@ def check_priority_queue(calls: CallColumns) -> Violation | None:
     late = np.flatnonzero(moment < 0)
     if len(late):
         return _build_order_violation(container, order, int(late[0]))
-    if len(container.crashed) and elements.missing.any():
+    if len(container.crashed) and elements.never_removed_mask.any():
         _match_crashed_removals_to_missing_elements(container, order, moment, may_be_empty)
     return None
 
@@ -124,7 +124,12 @@ def _match_crashed_removals_to_missing_elements(
         may_be_empty, calls.start[container.empty], calls.finish[container.empty]
     )
     deadline = compute_removal_deadlines(
-        order_by_value, elements.put_finish, elements.missing, earliest_removal, found_empty, calls.horizon
+        order_by_value,
+        elements.put_finish,
+        elements.never_removed_mask,
+        earliest_removal,
+        found_empty,
+        calls.horizon,
     )
     urgent = np.flatnonzero(deadline < calls.horizon)
     urgent = urgent[np.argsort(deadline[urgent], kind="stable")]

@@ -59,7 +59,7 @@ def _check_fifo_order(container: ContainerHistory) -> Violation | None:
     takers = np.searchsorted(container.crashed_start, elements.take_finish)
     first, second = find_overtaken_element(
         elements.put_start, elements.put_finish, elements.take_start, elements.take_finish,
-        elements.missing, takers, container.calls.horizon,
+        elements.never_removed_mask, takers, container.calls.horizon,
     )  # fmt: skip
     if second < 0:
         return None
@@ -71,7 +71,7 @@ def _check_fifo_order(container: ContainerHistory) -> Violation | None:
         )
         shown = container.find_insertions_and_removals([first, second])
         return container.calls.build_violation("Out of order", summary, shown, int(elements.take[second]))
-    earlier = np.flatnonzero(elements.missing & (elements.put_finish < elements.put_start[second]))
+    earlier = np.flatnonzero(elements.never_removed_mask & (elements.put_finish < elements.put_start[second]))
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
     crashed = container.find_crashed_removals_before(int(elements.take_finish[second]))
     summary = (

@@ -124,14 +124,14 @@ def _check_each_element_separately(calls: CallColumns) -> Violation | None:
     element = assign_value_ids(calls.arguments(everything))
     adds, contains = calls.mask_operations_by_function("add"), calls.mask_operations_by_function("contains")
     text = np.array([-1 if type(one) is not bool else int(one) for one in calls.results(everything)])
-    text[calls.crashed] = -1
+    text[calls.crashed_mask] = -1
     if (text[contains] < 0).any():
         raise ModelFailed("contains gives true or false, and nothing else")
     inside = np.where(contains, text == 1, adds == (text == 0))  # an add that changed nothing saw the element
     watches = contains | (text == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
     element_operations = _ElementOperations(
-        kind, (text < 0) & ~calls.crashed, element, calls.start, calls.finish
+        kind, (text < 0) & ~calls.crashed_mask, element, calls.start, calls.finish
     )
     stuck, unclear = element_operations.find_unlinearizable_operation(calls.horizon)
     if stuck >= 0:

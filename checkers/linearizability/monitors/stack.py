@@ -134,14 +134,15 @@ class _LifoCheckResult:
         """
         elements = container.elements
         return cls.from_elements(
-            elements, elements.certainly_present & ~(elements.missing & (len(container.crashed) > 0))
+            elements,
+            elements.certainly_present & ~(elements.never_removed_mask & (len(container.crashed) > 0)),
         )
 
     @classmethod
     def from_elements(cls, elements: ElementLifetimes, is_included: NDArray[np.bool_]) -> _LifoCheckResult:
         which = np.flatnonzero(is_included)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
-        late = np.flatnonzero(elements.missing & ~is_included)
+        late = np.flatnonzero(elements.never_removed_mask & ~is_included)
         late = late[np.argsort(elements.put_finish[late], kind="stable")]
         mine = elements.select(which)
         removed, first, last, stuck, deadline, reason = check_lifo_order(

@@ -47,13 +47,13 @@ class Redis(System):
         known = all("status=ok" in one and f"slaves={replicas}" in one for one in said)
         return known and sum("\nconnected\n" in one for one in said) == replicas
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 20.0
 
-    def fault_seconds(self, options: Options) -> float:
+    def get_fault_duration_seconds(self, options: Options) -> float:
         return 8.0
 
-    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         ask = ["timeout", "0.5", "redis-cli", "-p", "26379", "sentinel", "get-master-addr-by-name", "main"]
         said = [(await cluster.run(node, ask)).stdout.decode().split("\n")[0] for node in options.nodes]
         return next(
@@ -62,7 +62,9 @@ class Redis(System):
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
-        return await cluster.client(RedisKV, [cluster.address(other) for other in nearest_first], at=node)
+        return await cluster.create_client_in_network(
+            RedisKV, [cluster.address(other) for other in nearest_first], at=node
+        )
 
 
 class RedisKV:

@@ -83,11 +83,11 @@ class Maelstrom(System):
         await cluster.write(node, "relay.py", inspect.getsource(relay).encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        hub, home = self._get_or_create_hub(cluster, options), cluster.home(node)
+        hub, home = self._get_or_create_hub(cluster, options), cluster.get_home_directory(node)
         addresses = {name: cluster.address(one) for one, name in hub.names.items()}
         settings = json.dumps({"node": hub.names[node], "addresses": addresses})
         command = [
-            *cluster.python(node),
+            *cluster.get_python_command(node),
             "-S",
             f"{home}/relay.py",
             settings,
@@ -125,7 +125,7 @@ class Maelstrom(System):
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return Client(self._get_or_create_hub(cluster, options), node)
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 10.0
 
     def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:

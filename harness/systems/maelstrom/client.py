@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import UNSUPPORTED
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.hub import RelayHub
@@ -17,7 +18,7 @@ from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 _UNNUMBERED = 1_000_000
 
 
-class Client:
+class Client(metaclass=KeepsOldNames):
     """A workload's client that sends Maelstrom requests to one node, through the `RelayHub`."""
 
     def __init__(self, hub: RelayHub, node: str) -> None:
@@ -58,7 +59,7 @@ class Client:
     async def echo(self, text: str) -> Any:
         return await self._request("echo", ("echo", Any), echo=text)
 
-    async def generate(self, name: str) -> Any:
+    async def generate_unique_id(self, name: str) -> Any:
         id_ = await self._request("generate", ("id", Any))
         if id_ is None:  # in a history that means "no id", and the checker would pass over it
             raise self._hub.fail_all_requests(f"{self._node} answered `generate` with the id null")
@@ -108,10 +109,10 @@ class Client:
     async def add(self, key: str, amount: int) -> None:
         await self._request("add", delta=amount)
 
-    async def count(self, key: str) -> Any:
+    async def read_counter_value(self, key: str) -> Any:
         return await self._request("read", ("value", int))
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+    async def execute_one_shot_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         asked = [(f, _parse_key_number(key), value) for f, key, value in micros]
         done = await self._request("txn", ("txn", list[tuple[str, int, Any]]), txn=asked)
         if [(f, key, None if f == "r" else value) for f, key, value in done] != asked:
@@ -132,7 +133,7 @@ class Client:
     async def commit_offset(self, key: str, offset: int) -> None:
         await self._request("commit_offsets", offsets={key: offset})
 
-    async def committed_offset(self, key: str) -> Any:
+    async def fetch_committed_offset(self, key: str) -> Any:
         offsets = await self._request(
             "list_committed_offsets", ("offsets", dict[str, int] | None), keys=[key]
         )

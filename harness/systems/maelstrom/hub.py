@@ -127,7 +127,7 @@ class RelayHub:
 
     async def _keep_relay_connected(self, node: str, process: _ProcessState) -> None:
         try:
-            while self.cluster.running(node):
+            while self.cluster.is_process_running(node):
                 with suppress(OSError):  # the relay does not listen yet, or has ended
                     await self._serve_connection(node, process, *await _connect_to_relay(self.cluster, node))
                 await asyncio.sleep(_RETRY_SECONDS)
@@ -211,7 +211,7 @@ class RelayHub:
             self.fail_all_requests(f"{node} printed {report.mistake}")
             return
         now = self._read_hub_clock()
-        moment = process.clock.observe_timestamp(report.at, now[1])
+        moment = process.clock.refine_offset_with_timestamp(report.at, now[1])
         if report.to is None:
             self.journal.record_delivery(report.id, moment)
             return

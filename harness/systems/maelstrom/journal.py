@@ -39,7 +39,7 @@ class RelayClock:
 
     offset: float = math.inf
 
-    def observe_timestamp(self, at: float, now: float) -> Moment:
+    def refine_offset_with_timestamp(self, at: float, now: float) -> Moment:
         """Improve the estimate of the clock's offset with one timestamp from the relay.
 
         `at` is the timestamp, and `now` is the hub's time when it arrived. Return `(self, at)`, so that the

@@ -23,17 +23,17 @@ class Settings(msgspec.Struct, frozen=True):
     """Maelstrom counts nodes from n0. For programs that rely on it, the last node takes that name."""
 
     @classmethod
-    def parse(cls, given: Mapping[str, str] | None) -> Settings:
+    def parse(cls, values: Mapping[str, str] | None) -> Settings:
         """Parse the settings. Raises ValueError for a wrong value."""
-        given = given or {}
+        values = values or {}
         for field in msgspec.structs.fields(cls):
             try:
-                msgspec.convert(given.get(field.name, field.default), field.type, strict=False)
+                msgspec.convert(values.get(field.name, field.default), field.type, strict=False)
             except msgspec.ValidationError:
                 choices = [one for one in get_args(field.type) if isinstance(one, str)]
                 wanted = f"one of {', '.join(choices)}" if choices else "a number of seconds, up to 20"
-                raise ValueError(f"--setting={field.name}={given[field.name]}: must be {wanted}") from None
-        return msgspec.convert(given, cls, strict=False)
+                raise ValueError(f"--setting={field.name}={values[field.name]}: must be {wanted}") from None
+        return msgspec.convert(values, cls, strict=False)
 
     def map_node_ids(self, nodes: Sequence[str]) -> dict[str, str]:
         """Return a mapping from the harness's node names to the nodes' IDs in Maelstrom's messages.

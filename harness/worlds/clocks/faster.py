@@ -48,7 +48,7 @@ class FastClock:
     @property
     def next_tick_ms(self) -> int | None:
         """The milliseconds until `tick` is next due, or None if the clock is not skewed."""
-        return None if self._skew == NO_SKEW else self._speed.shorten(round(TICK_SECONDS * 1000))
+        return None if self._skew == NO_SKEW else self._speed.to_host_duration(round(TICK_SECONDS * 1000))
 
     def set_skew(self, skew: Skew) -> None:
         """Apply `skew` to the wall clock of all processes on the node."""
@@ -76,7 +76,7 @@ class FastClock:
     def _compute_skew_ns(self) -> int:
         if not self._since_ns:
             return 0
-        return self._skew.offset_ns_at(self._speed.to_cluster_ns(time.time_ns()) - self._since_ns)
+        return self._skew.compute_offset_ns(self._speed.to_cluster_ns(time.time_ns()) - self._since_ns)
 
     def read_time(self, process: int) -> tuple[int, int] | None:
         """Return two times in nanoseconds whose difference is the skew that the process's vDSO applies.
@@ -135,9 +135,9 @@ class FastClock:
     def _resume_thread(self, thread: int, status: int) -> None:
         event, number = status >> 16, os.WSTOPSIG(status)
         if event == ptrace.SECCOMP:
-            self._enter_call(thread)
+            self._handle_syscall_entry(thread)
         elif number == ptrace.SYSCALL_EXIT:
-            self._leave_call(thread)
+            self._handle_syscall_exit(thread)
         elif event == ptrace.STOP:  # a new thread, or one that is paused, continued or interrupted
             if self._since_ns:  # a new process may have copied its parent's memory before the last change
                 self._apply_skew(thread)
@@ -146,9 +146,9 @@ class FastClock:
                 ptrace.resume(thread)
             else:
                 self.paused_threads.add(thread)
-                ptrace.listen(thread)
+                ptrace.keep_stopped_while_tracing(thread)
         elif event == ptrace.EXEC:
-            for former in (thread, ptrace.get_former_id(thread)):
+            for former in (thread, ptrace.get_thread_id_before_exec(thread)):
                 self.handle_thread_exit(former)
             with suppress(OSError, vdso.ClockUnsupported):  # a 32-bit program keeps the host's time
                 vdso.write_patch(thread, thread, self._skew, self._since_ns, self._speed)
@@ -156,7 +156,7 @@ class FastClock:
         else:
             ptrace.resume(thread, ptrace.get_pending_signal(status))
 
-    def _enter_call(self, thread: int) -> None:
+    def _handle_syscall_entry(self, thread: int) -> None:
         interrupted = self._interrupted.pop(thread, None)
         try:
             call = timeouts.shorten_call(thread, self._speed, self._compute_skew_ns(), interrupted)
@@ -168,10 +168,10 @@ class FastClock:
             self._calls[thread] = call
             ptrace.resume_until_syscall_exit(thread)
 
-    def _leave_call(self, thread: int) -> None:
+    def _handle_syscall_exit(self, thread: int) -> None:
         call = self._calls.pop(thread)
         with suppress(OSError):  # another thread has unmapped the memory
-            if call.finish():
+            if call.restore_after_return():
                 self._interrupted[thread] = call
         ptrace.resume(thread)
 
@@ -196,7 +196,7 @@ def accelerate_own_process(speed: Speed) -> None:
     """
     process = os.getpid()
 
-    def attach() -> None:
+    def patch_and_trace_process() -> None:
         vdso.patch(process, NO_SKEW, 0, speed)
         for thread in ptrace.list_threads(process):
             ptrace.seize(thread, ptrace.FOLLOW_CALLS)
@@ -204,7 +204,7 @@ def accelerate_own_process(speed: Speed) -> None:
     # Yama lets only ancestors trace a process, unless it is told otherwise. Without Yama, prctl fails.
     with suppress(OSError):
         linux.prctl(_PR_SET_PTRACER, _PR_SET_PTRACER_ANY)
-    _, error = _run_in_child(attach, then=FastClock(speed).trace_until_exit)
+    _, error = _run_in_child(patch_and_trace_process, then=FastClock(speed).trace_until_exit)
     with suppress(OSError):
         linux.prctl(_PR_SET_PTRACER, 0)
     if error:
@@ -215,13 +215,13 @@ def accelerate_own_process(speed: Speed) -> None:
         raise vdso.ClockUnsupported(f"the kernel refuses a seccomp filter ({failure.strerror})") from failure
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why processes cannot run faster on this machine, or None if they can.
 
     To find out, this speeds up a temporary child process.
     """
 
-    def try_faster_time() -> None:
+    def try_accelerating_own_process() -> None:
         speed = Speed(2)
         accelerate_own_process(speed)
         try:
@@ -232,7 +232,7 @@ def why_unavailable() -> str | None:
                 "profile must allow it"
             ) from error
 
-    child, error = _run_in_child(try_faster_time)
+    child, error = _run_in_child(try_accelerating_own_process)
     os.waitpid(child, 0)
     return error or None
 

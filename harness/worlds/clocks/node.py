@@ -84,7 +84,7 @@ class Clock:
 
     def _wake_overdue_threads(self) -> None:
         true_ns = time.time_ns()
-        now_ns = true_ns + self._skew.offset_ns_at(true_ns - self._since_ns)
+        now_ns = true_ns + self._skew.compute_offset_ns(true_ns - self._since_ns)
         if now_ns <= true_ns:  # the kernel has already timed them out
             return
         for process in self._known:
@@ -167,7 +167,7 @@ class Clock:
                 self._traced[thread] -= number != signal.SIGCHLD
                 ptrace.resume(thread, number)
             elif event == ptrace.STOP and number != signal.SIGTRAP:
-                ptrace.listen(thread)
+                ptrace.keep_stopped_while_tracing(thread)
             elif event in (0, ptrace.CLONE) or not _is_main_thread(thread):
                 # It gets too many signals, has become multithreaded, or is a secondary thread.
                 del self._traced[thread]

@@ -112,7 +112,7 @@ def resume_until_syscall_exit(thread: int) -> None:
     _ptrace(_SYSCALL, thread)
 
 
-def get_former_id(thread: int) -> int:
+def get_thread_id_before_exec(thread: int) -> int:
     """Return the id that a thread had before the exec at which it has stopped."""
     former = ctypes.c_ulong()
     _ptrace(_GETEVENTMSG, thread, 0, ctypes.addressof(former))
@@ -134,7 +134,7 @@ def poke_words(thread: int, address: int, words: Sequence[int]) -> None:
         _ptrace(_POKEDATA, thread, address + 8 * i, word & MINUS_ONE)
 
 
-def listen(thread: int) -> None:
+def keep_stopped_while_tracing(thread: int) -> None:
     """Leave a traced thread paused after a SIGSTOP, while still tracing it (PTRACE_LISTEN).
 
     The tracer is notified when the thread receives SIGCONT.

@@ -2,8 +2,8 @@
 
 `FILTER` stops a thread when it enters a call with a timeout. `shorten_call` points the call at a shortened
 copy of the timeout, below the red zone of the thread's stack. The original may be read-only, or shared with
-other threads. When the call returns, `ShortenedCall.finish` restores the registers and the stack, and
-converts the remaining time that the kernel reports.
+other threads. When the call returns, `ShortenedCall.restore_after_return` restores the registers and the
+stack, and converts the remaining time that the kernel reports.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _ERESTARTNOHAND, _ERESTART_RESTARTBLOCK = -514 & MINUS_ONE, -516 & MINUS_ONE
 and continues it with restart_syscall after the second."""
 
 
-class _Signature(NamedTuple):
+class _TimeArguments(NamedTuple):
     """The arguments through which a system call takes and returns times."""
 
     timeout: int
@@ -66,26 +66,26 @@ class _Signature(NamedTuple):
 
 
 _SIGNATURES = {
-    _FUTEX: _Signature(3),
-    _EPOLL_PWAIT2: _Signature(3),
-    _NANOSLEEP: _Signature(0, remaining=1),
-    _CLOCK_NANOSLEEP: _Signature(2, remaining=3),
-    _SELECT: _Signature(4, remaining=4, unit_ns=_MICROSECOND),
-    _PSELECT: _Signature(4, remaining=4),
-    _PPOLL: _Signature(2, remaining=2),
-    _SIGTIMEDWAIT: _Signature(2),
-    _SEMTIMEDOP: _Signature(3),
-    _TIMERFD_SETTIME: _Signature(2, remaining=3, times=2),
-    _SETITIMER: _Signature(1, remaining=2, unit_ns=_MICROSECOND, times=2),
+    _FUTEX: _TimeArguments(3),
+    _EPOLL_PWAIT2: _TimeArguments(3),
+    _NANOSLEEP: _TimeArguments(0, remaining=1),
+    _CLOCK_NANOSLEEP: _TimeArguments(2, remaining=3),
+    _SELECT: _TimeArguments(4, remaining=4, unit_ns=_MICROSECOND),
+    _PSELECT: _TimeArguments(4, remaining=4),
+    _PPOLL: _TimeArguments(2, remaining=2),
+    _SIGTIMEDWAIT: _TimeArguments(2),
+    _SEMTIMEDOP: _TimeArguments(3),
+    _TIMERFD_SETTIME: _TimeArguments(2, remaining=3, times=2),
+    _SETITIMER: _TimeArguments(1, remaining=2, unit_ns=_MICROSECOND, times=2),
 }
 _MILLISECONDS = {_EPOLL_WAIT: 3, _EPOLL_PWAIT: 3, _POLL: 2}
 """The calls that take an int of milliseconds, with its index."""
 
 
 def _assemble_filter() -> bytes:
-    allow, trace = seccomp.give(seccomp.ALLOW), seccomp.give(seccomp.TRACE)
+    allow, trace = seccomp.build_return_rule(seccomp.ALLOW), seccomp.build_return_rule(seccomp.TRACE)
     rules = {
-        number: seccomp.if_argument_is_null(signature.timeout, allow) + trace
+        number: seccomp.build_null_argument_rule(signature.timeout, allow) + trace
         for number, signature in _SIGNATURES.items()
     }
     for number, index, mask, values in (
@@ -94,11 +94,11 @@ def _assemble_filter() -> bytes:
         (_SETITIMER, 0, 0xFFFFFFFF, (0,)),  # ITIMER_REAL; the others count processor time
     ):
         rules[number] = b"".join(
-            seccomp.if_argument_equals(index, one, rules[number], mask) for one in values
+            seccomp.build_argument_equals_rule(index, one, rules[number], mask) for one in values
         )
     for number, index in _MILLISECONDS.items():
-        is_endless = seccomp.if_argument_above(index, 0x7FFFFFFF, allow)
-        rules[number] = is_endless + seccomp.if_argument_above(index, 0, trace)
+        is_endless = seccomp.build_argument_above_rule(index, 0x7FFFFFFF, allow)
+        rules[number] = is_endless + seccomp.build_argument_above_rule(index, 0, trace)
     return seccomp.assemble_filter({**rules, _RESTART_SYSCALL: trace})
 
 
@@ -131,7 +131,7 @@ class ShortenedCall:
         `skew_ns` is the current error of the node's wall clock.
         """
         if self._signature is not None:
-            self._shorten_pointed_timeout(self._signature, skew_ns)
+            self._shorten_timeout_behind_pointer(self._signature, skew_ns)
         else:
             self._shorten_milliseconds(self._registers[ORIG_RAX])
         if self._changed:
@@ -145,25 +145,27 @@ class ShortenedCall:
         index = _MILLISECONDS[number]
         milliseconds = self._get_argument(index) & 0xFFFFFFFF
         if number == _POLL:  # ppoll is finer, but would start its timeout anew after each ignored signal
-            self._changed[_ARGUMENTS[index]] = self._speed.shorten(milliseconds)
+            self._changed[_ARGUMENTS[index]] = self._speed.to_host_duration(milliseconds)
             return
         # Whole milliseconds are too coarse for the timers of an event loop.
-        self._pass_copy(index, divmod(self._speed.shorten(milliseconds * _MILLISECOND), _SECOND))
+        self._point_argument_at_copy(
+            index, divmod(self._speed.to_host_duration(milliseconds * _MILLISECOND), _SECOND)
+        )
         self._changed[ORIG_RAX] = _EPOLL_PWAIT2
         if number == _EPOLL_WAIT:
             self._changed[R8] = 0  # no signal mask
 
-    def _shorten_pointed_timeout(self, signature: _Signature, skew_ns: int) -> None:
+    def _shorten_timeout_behind_pointer(self, signature: _TimeArguments, skew_ns: int) -> None:
         times = self._read_times(self._get_argument(signature.timeout), signature)
         if times is None or (not any(times) and signature.times == 1):
             return
-        shortened = [self._speed.shorten(time) for time in times]
+        shortened = [self._speed.to_host_duration(time) for time in times]
         clock = self._find_deadline_clock()
         self._is_absolute = clock is not None
         if clock in _WALL_CLOCKS and times[-1]:  # zero disarms a timer
             shortened[-1] = max(1, self._speed.to_host_ns(times[-1] - skew_ns))
             self.wall_deadline_ns = times[-1]
-        self._pass_copy(signature.timeout, _encode_times(shortened, signature.unit_ns))
+        self._point_argument_at_copy(signature.timeout, _encode_times(shortened, signature.unit_ns))
 
     def _find_deadline_clock(self) -> int | None:
         """Return the clock of the call's absolute deadline, or None if its timeout is relative."""
@@ -177,7 +179,7 @@ class ShortenedCall:
             return int(found[1]) if (found := re.search(r"^clockid: (\d+)", info, re.MULTILINE)) else None
         return None
 
-    def _read_times(self, address: int, signature: _Signature) -> list[int] | None:
+    def _read_times(self, address: int, signature: _TimeArguments) -> list[int] | None:
         """Return the times at `address` in nanoseconds, or None if the kernel would reject them."""
         words = ptrace.peek_words(self._thread, address, 2 * signature.times)
         seconds, fractions = words[::2], [word * signature.unit_ns for word in words[1::2]]
@@ -186,14 +188,14 @@ class ShortenedCall:
             return None
         return [whole * _SECOND + fraction for whole, fraction in zip(seconds, fractions, strict=True)]
 
-    def _pass_copy(self, index: int, words: Sequence[int]) -> None:
+    def _point_argument_at_copy(self, index: int, words: Sequence[int]) -> None:
         """Write `words` below the stack's red zone, and point the argument at `index` to them."""
         self._copy_address = (self._registers[RSP] - _RED_ZONE_BYTES - 8 * len(words)) & ~7
         self._overwritten = ptrace.peek_words(self._thread, self._copy_address, len(words))
         ptrace.poke_words(self._thread, self._copy_address, words)
         self._changed[_ARGUMENTS[index]] = self._copy_address
 
-    def finish(self) -> bool:
+    def restore_after_return(self) -> bool:
         """Undo the changes to a call that has returned. Return whether restart_syscall may continue it."""
         registers = ptrace.get_registers(self._thread)
         result = registers[RAX]
@@ -210,7 +212,7 @@ class ShortenedCall:
             self._changed, self._overwritten = {}, []
         return registers[RAX] == _ERESTART_RESTARTBLOCK
 
-    def _convert_remaining_time(self, signature: _Signature, result: int) -> None:
+    def _convert_remaining_time(self, signature: _TimeArguments, result: int) -> None:
         if signature.remaining is None or not (target := self._get_argument(signature.remaining)):
             return
         if signature.remaining == signature.timeout:

@@ -120,7 +120,7 @@ def _parse_elf_symbols(image: bytes) -> tuple[dict[str, int], int]:
     return places, end
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why clock faults do not work on this machine and how to fix that, or None if they work.
 
     To find out, this skews the clock of a temporary child process.

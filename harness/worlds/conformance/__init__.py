@@ -2,7 +2,7 @@
 
 To test a world, run every check that applies to it:
 
-    @pytest.mark.parametrize("check", conformance.checks_of(MyWorld()), ids=str)
+    @pytest.mark.parametrize("check", conformance.list_applicable_checks(MyWorld()), ids=str)
     def test_it_conforms(check, tmp_path):
         world = MyWorld()
         world.run(check(world, tmp_path))
@@ -20,7 +20,15 @@ in which direction packets are lost. Where only waiting can show that nothing ha
 """
 
 from splitbrain.harness.worlds.conformance import clients, links, machines, processes, syscalls
-from splitbrain.harness.worlds.conformance.suite import CHECKS, DAEMON_PORT, PROBE, Check, Probes, checks_of
+from splitbrain.harness.worlds.conformance.suite import (
+    CHECKS,
+    DAEMON_PORT,
+    PROBE,
+    Check,
+    Probes,
+    checks_of,
+    list_applicable_checks,
+)
 
 __all__ = [
     "CHECKS",
@@ -31,6 +39,7 @@ __all__ = [
     "checks_of",
     "clients",
     "links",
+    "list_applicable_checks",
     "machines",
     "processes",
     "syscalls",

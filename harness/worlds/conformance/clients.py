@@ -1,4 +1,4 @@
-"""Conformance checks for clients that open their own sockets (`Cluster.client`)."""
+"""Conformance checks for clients that open their own sockets (`Cluster.create_client_in_network`)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class BlockingClient:
     def __init__(self, address: str) -> None:
         self._socket = socket.create_connection((address, PROBE_PORT), timeout=suite.PATIENCE_SECONDS)
 
-    def ask(self, *request: Any) -> Any:
+    def send_request(self, *request: Any) -> Any:
         self._socket.sendall(json.dumps(request).encode() + b"\n")
         return json.loads(self._socket.makefile().readline())
 
@@ -46,10 +46,10 @@ class AsyncClient:
     def __init__(self, address: str) -> None:
         self._address = address
 
-    async def ask(self, *request: Any) -> Any:
+    async def send_request(self, *request: Any) -> Any:
         reader, writer = await asyncio.open_connection(self._address, PROBE_PORT)
         try:
-            return await suite.exchange(reader, writer, *request)
+            return await suite.send_probe_request(reader, writer, *request)
         finally:
             writer.close()
 
@@ -59,8 +59,8 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) ->
     await probes.start()
 
     async def query_node(factory: type[BlockingClient | AsyncClient], node: str) -> None:
-        client = await probes.cluster.client(factory, probes.cluster.address(node))
-        assert await client.ask("environment", "PROBE_OF") == node
+        client = await probes.cluster.create_client_in_network(factory, probes.cluster.address(node))
+        assert await client.send_request("environment", "PROBE_OF") == node
         await client.close()
 
     visits = [
@@ -76,28 +76,28 @@ async def a_partition_affects_only_clients_placed_on_a_node(probes: Probes) -> N
     """Check that a partition cuts off a client created with `at=node`, but not one created without `at`."""
     await probes.start()
     there = probes.cluster.address("n2")
-    behind = await probes.cluster.client(AsyncClient, there, at="n1")
-    outside = await probes.cluster.client(AsyncClient, there)
-    assert await behind.ask("pid") == await outside.ask("pid")
+    behind = await probes.cluster.create_client_in_network(AsyncClient, there, at="n1")
+    outside = await probes.cluster.create_client_in_network(AsyncClient, there)
+    assert await behind.send_request("pid") == await outside.send_request("pid")
     await probes.cluster.cut(ALL_LINKS)
-    assert await outside.ask("pid")
+    assert await outside.send_request("pid")
     try:
         async with asyncio.timeout(suite.SILENCE_SECONDS):
-            await behind.ask("pid")
+            await behind.send_request("pid")
         raise AssertionError("a client behind a node's links got through")
     except TimeoutError:
         pass
     await probes.cluster.cut([])
-    assert await behind.ask("pid")
+    assert await behind.send_request("pid")
 
 
 @check("clients", "kill", name="a_client_behind_a_node_outlives_its_processes")
 async def a_client_placed_on_a_node_survives_a_kill(probes: Probes) -> None:
     """Check that a client created with `at=node` still works after that node's process is killed."""
     await probes.start()
-    client = await probes.cluster.client(AsyncClient, probes.cluster.address("n2"), at="n1")
+    client = await probes.cluster.create_client_in_network(AsyncClient, probes.cluster.address("n2"), at="n1")
     await probes.cluster.kill("n1")
-    assert await client.ask("pid")
+    assert await client.send_request("pid")
 
 
 @check("clients", name="outcomes_arrive_as_they_are_and_bugs_with_their_place")
@@ -108,7 +108,7 @@ async def client_exceptions_reach_the_caller(probes: Probes) -> None:
     line where it was raised.
     """
     await probes.start("n1")
-    client = await probes.cluster.client(BlockingClient, probes.cluster.address("n1"))
+    client = await probes.cluster.create_client_in_network(BlockingClient, probes.cluster.address("n1"))
     await assert_raises(Refused, client.raise_refused())
     await assert_raises(Indeterminate, client.raise_indeterminate())
     try:
@@ -117,7 +117,7 @@ async def client_exceptions_reach_the_caller(probes: Probes) -> None:
     except ClientError as error:
         assert "KeyError: 'a bug'" in str(error)
         assert "clients.py:" in str(error)
-    assert await client.ask("pid"), "it goes on"
+    assert await client.send_request("pid"), "it goes on"
 
 
 @check("clients", name="a_client_that_hangs_holds_nobody_up")
@@ -125,17 +125,19 @@ async def a_hanging_client_does_not_block_other_clients(probes: Probes) -> None:
     """Check that a client that is stuck in a call blocks neither other clients nor its own `close`."""
     await probes.start("n1")
     address = probes.cluster.address("n1")
-    hanging, other = [await probes.cluster.client(BlockingClient, address) for _ in range(2)]
+    hanging, other = [
+        await probes.cluster.create_client_in_network(BlockingClient, address) for _ in range(2)
+    ]
     try:
         async with asyncio.timeout(suite.SILENCE_SECONDS):
             await hanging.sleep(1000)
     except TimeoutError:
         pass
-    assert await other.ask("pid")
+    assert await other.send_request("pid")
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
         await hanging.close()
 
 
 @check("clients")
 async def a_client_that_cannot_be_imported_is_an_error_that_says_so(probes: Probes) -> None:
-    await assert_raises(SetupError, probes.cluster.client(lambda: None))
+    await assert_raises(SetupError, probes.cluster.create_client_in_network(lambda: None))

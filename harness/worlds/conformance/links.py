@@ -14,7 +14,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     Probes,
     assert_raises,
     check,
-    exchange,
+    send_probe_request,
 )
 
 # --- Cut
@@ -23,7 +23,7 @@ from splitbrain.harness.worlds.conformance.suite import (
 @check("cut", name="at_first_every_link_passes")
 async def all_links_work_initially(probes: Probes) -> None:
     await probes.start()
-    await probes.assert_passing(set(ALL_LINKS))
+    await probes.assert_only_links_work(set(ALL_LINKS))
 
 
 @check("cut")
@@ -31,7 +31,7 @@ async def a_cut_drops_the_named_directions_and_no_other(probes: Probes) -> None:
     await probes.start()
     cut = {("n1", "n2"), ("n3", "n1")}
     await probes.cluster.cut(cut)
-    await probes.assert_passing(set(ALL_LINKS) - cut)
+    await probes.assert_only_links_work(set(ALL_LINKS) - cut)
 
 
 @check("cut")
@@ -39,16 +39,16 @@ async def a_cut_replaces_the_one_before(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2"), ("n2", "n1")])
     await probes.cluster.cut([("n1", "n3")])
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n3")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n3")})
 
 
 @check("cut", name="a_heal_makes_every_link_whole")
 async def healing_restores_all_links(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut(ALL_LINKS)
-    await probes.assert_passing(set())
+    await probes.assert_only_links_work(set())
     await probes.cluster.cut([])
-    await probes.assert_passing(set(ALL_LINKS))
+    await probes.assert_only_links_work(set(ALL_LINKS))
 
 
 @check("cut")
@@ -80,7 +80,7 @@ async def clients_are_never_cut(probes: Probes) -> None:
     await probes.start()
     async with probes.open_connection("n1") as established:
         await probes.cluster.cut(ALL_LINKS)
-        assert await exchange(*established, "pid")
+        assert await send_probe_request(*established, "pid")
         for node in NODES:
             assert await probes.ask(node, "pid")
 
@@ -92,7 +92,7 @@ async def a_partition_survives_process_restarts(probes: Probes) -> None:
     await probes.cluster.kill("n1")
     await probes.cluster.kill("n2")
     await probes.start("n1", "n2")
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
 
 
 @check("cut", name="a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing")
@@ -101,7 +101,7 @@ async def cutting_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> N
     await probes.cluster.cut([("n1", "n2")])
     await assert_raises(InjectionError, probes.cluster.cut([("n1", "n9")]))
     await assert_raises(InjectionError, probes.cluster.cut([("n1", "n1")]))
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
 
 
 # --- Shapes
@@ -209,9 +209,9 @@ async def a_link_may_be_shaped_and_cut_at_once(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=1.0), ("n2", "n3"): Shape(lost=1.0)})
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2"), ("n2", "n3")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2"), ("n2", "n3")})
     await probes.cluster.cut([])
-    await probes.assert_passing(set(ALL_LINKS) - {("n2", "n3")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n2", "n3")})
 
 
 @check("loss", "kill", name="a_shape_outlasts_the_processes")
@@ -221,7 +221,7 @@ async def packet_loss_survives_process_restarts(probes: Probes) -> None:
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
     await probes.cluster.kill("n2")
     await probes.start("n1", "n2")
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
 
 
 @check("loss", name="a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing")
@@ -229,7 +229,7 @@ async def shaping_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> N
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
     await assert_raises(InjectionError, probes.cluster.shape({("n1", "n9"): Shape(lost=1.0)}))
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
 
 
 @check("corruption", "commands")
@@ -308,10 +308,10 @@ async def packet_loss_can_be_limited_to_udp_or_tcp(probes: Probes) -> None:
     assert await probes.can_connect("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0, protocol="udp")})
     assert await probes.ask("n1", "exchange", "s", "a stream", suite.PATIENCE_SECONDS)
-    await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0, protocol="tcp")})
     assert not await probes.ask("n1", "exchange", "s", "no stream", suite.SILENCE_SECONDS)
-    await probes.assert_passing(set(ALL_LINKS))
+    await probes.assert_only_links_work(set(ALL_LINKS))
     await probes.cluster.shape({})
     assert await probes.ask("n1", "exchange", "s", "a stream again", suite.PATIENCE_SECONDS)
 
@@ -349,17 +349,18 @@ async def opening_a_held_link_delivers_what_waited(probes: Probes) -> None:
 
 @check("resets", name="a_reset_ends_the_streams_that_stand_and_no_others")
 async def reset_breaks_only_the_given_nodes_connections(probes: Probes) -> None:
-    """Check that `reset` breaks the existing TCP connections between the given nodes, and no others."""
+    """Check that `reset_tcp_connections` breaks the existing TCP connections between the given nodes, and no
+    others."""
     await probes.start()
     for name, node in (("n2", "n2"), ("another", "n2"), ("n3", "n3")):
         assert await probes.can_connect("n1", name, node)
-    assert await probes.cluster.reset([("n2", "n1")]) == 2
+    assert await probes.cluster.reset_tcp_connections([("n2", "n1")]) == 2
     for name in ("n2", "another"):
         assert not await probes.ask("n1", "exchange", name, "over", suite.PATIENCE_SECONDS)
     assert await probes.ask("n1", "exchange", "n3", "goes on", suite.PATIENCE_SECONDS)
     assert await probes.can_connect("n1", "again", "n2")
-    assert await probes.cluster.reset([("n2", "n3")]) == 0
-    await assert_raises(InjectionError, probes.cluster.reset([("n1", "n9")]))
+    assert await probes.cluster.reset_tcp_connections([("n2", "n3")]) == 0
+    await assert_raises(InjectionError, probes.cluster.reset_tcp_connections([("n1", "n9")]))
 
 
 async def _send_and_count_datagrams(probes: Probes, tag: str) -> dict[Link, int]:

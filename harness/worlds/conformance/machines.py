@@ -13,7 +13,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     Probes,
     assert_raises,
     check,
-    exchange,
+    send_probe_request,
 )
 
 # --- Power
@@ -24,7 +24,7 @@ async def a_powered_off_node_is_silent_until_restarted(probes: Probes) -> None:
     await probes.start()
     async with probes.open_connection("n1") as (reader, _):
         await probes.cluster.power_off("n1")
-        assert not probes.cluster.running("n1")
+        assert not probes.cluster.is_process_running("n1")
         assert await probes.is_silent("n1"), "a node without power must not refuse connections"
         ending = asyncio.ensure_future(reader.read())
         done, _ = await asyncio.wait([ending], timeout=suite.SILENCE_SECONDS)
@@ -35,7 +35,7 @@ async def a_powered_off_node_is_silent_until_restarted(probes: Probes) -> None:
     assert len(probes.cluster.exits) == 1
     assert await probes.ask("n2", "pid")
     await probes.start("n1")
-    await probes.assert_passing(set(ALL_LINKS))
+    await probes.assert_only_links_work(set(ALL_LINKS))
 
 
 @check("power")
@@ -86,12 +86,12 @@ async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
     await probes.ask("n1", "append", "y")
     assert not sprung.is_set(), "a write without a sync must not trigger a crash point"
     async with probes.open_connection("n1") as stream:
-        answer = asyncio.ensure_future(exchange(*stream, "sync"))
+        answer = asyncio.ensure_future(send_probe_request(*stream, "sync"))
         async with asyncio.timeout(suite.PATIENCE_SECONDS):
             await sprung.wait()
         assert step == "sent" or not answer.done(), "the sync returned before the crash point triggered"
         answer.cancel()
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
     await probes.start("n1")
     left: str = await probes.ask("n1", "read")
     return left.removeprefix(before)
@@ -105,7 +105,7 @@ async def a_crash_point_does_not_close_connections(probes: Probes) -> None:
     await probes.ask("n1", "append", "x")
     await probes.cluster.set_crash_point("n1", "written", "any", sprung.set)
     async with probes.open_connection("n1") as stream:
-        answer = asyncio.ensure_future(exchange(*stream, "sync"))
+        answer = asyncio.ensure_future(send_probe_request(*stream, "sync"))
         async with asyncio.timeout(suite.PATIENCE_SECONDS):
             await sprung.wait()
         done, _ = await asyncio.wait([answer], timeout=suite.SILENCE_SECONDS)
@@ -236,11 +236,11 @@ async def read_clock_returns_the_applied_offset(probes: Probes) -> None:
 async def a_full_disk_rejects_writes_until_healed(probes: Probes) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
-    await probes.cluster.set_disk("n1", "full")
+    await probes.cluster.set_disk_condition("n1", "full")
     assert await probes.ask("n1", "append", "x" * 10_000) == "ENOSPC"
     assert (await probes.ask("n1", "read")).startswith("before;")
     assert await probes.ask("n2", "append", "elsewhere") is None
-    await probes.cluster.set_disk("n1", "ordinary")
+    await probes.cluster.set_disk_condition("n1", "ordinary")
     assert await probes.ask("n1", "append", "after;") is None
     assert (await probes.ask("n1", "read")).endswith("after;")
 
@@ -250,10 +250,10 @@ async def a_failing_disk_fails_fsync_until_healed(probes: Probes) -> None:
     await probes.start("n1", "n2")
     for node in ("n1", "n2"):
         await probes.ask(node, "append", "x")
-    await probes.cluster.set_disk("n1", "failing")
+    await probes.cluster.set_disk_condition("n1", "failing")
     assert await probes.ask("n1", "sync") == "EIO"
     assert await probes.ask("n2", "sync") is None
-    await probes.cluster.set_disk("n1", "ordinary")
+    await probes.cluster.set_disk_condition("n1", "ordinary")
     await probes.ask("n1", "append", "y")
     assert await probes.ask("n1", "sync") is None
 
@@ -262,11 +262,11 @@ async def a_failing_disk_fails_fsync_until_healed(probes: Probes) -> None:
 async def a_read_only_disk_allows_reads_and_rejects_writes(probes: Probes) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
-    await probes.cluster.set_disk("n1", "read-only")
+    await probes.cluster.set_disk_condition("n1", "read-only")
     assert await probes.ask("n1", "append", "refused;") == "EROFS"
     assert await probes.ask("n1", "read") == "before;"
     assert await probes.ask("n2", "append", "elsewhere") is None
-    await probes.cluster.set_disk("n1", "ordinary")
+    await probes.cluster.set_disk_condition("n1", "ordinary")
     assert await probes.ask("n1", "append", "after;") is None
     assert await probes.ask("n1", "read") == "before;after;"
 
@@ -276,7 +276,7 @@ async def a_slow_disk_delays_some_fsyncs(probes: Probes) -> None:
     await probes.start("n1", "n2")
     loop = asyncio.get_running_loop()
     longest: dict[str, float] = {}
-    await probes.cluster.set_disk("n1", "slow")
+    await probes.cluster.set_disk_condition("n1", "slow")
     for node in ("n1", "n2"):
         for _ in range(POWER_CUTS):
             began = loop.time()
@@ -290,13 +290,13 @@ async def a_slow_disk_delays_some_fsyncs(probes: Probes) -> None:
 async def a_stalled_disk_holds_an_fsync_until_it_is_restored(probes: Probes) -> None:
     await probes.start("n1", "n2")
     await probes.ask("n1", "append", "x")
-    await probes.cluster.set_disk("n1", "stalled")
+    await probes.cluster.set_disk_condition("n1", "stalled")
     flush = asyncio.ensure_future(probes.ask("n1", "sync"))
     await probes.ask("n2", "append", "x")
     assert await probes.ask("n2", "sync") is None
     await asyncio.wait([flush], timeout=0.5)
     assert not flush.done()
-    await probes.cluster.set_disk("n1", "ordinary")
+    await probes.cluster.set_disk_condition("n1", "ordinary")
     assert await flush is None
 
 
@@ -304,12 +304,12 @@ async def a_stalled_disk_holds_an_fsync_until_it_is_restored(probes: Probes) -> 
 async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: Probes) -> None:
     await probes.start("n1")
     await probes.ask("n1", "append", "x")
-    await probes.cluster.set_disk("n1", "stalled")
+    await probes.cluster.set_disk_condition("n1", "stalled")
     flush = asyncio.ensure_future(probes.ask("n1", "sync"))
     await asyncio.wait([flush], timeout=0.2)
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
         await probes.cluster.kill("n1")
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
     flush.cancel()
     await asyncio.gather(flush, return_exceptions=True)
 

@@ -28,7 +28,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     assert_raises,
     await_and_discard,
     check,
-    exchange,
+    send_probe_request,
 )
 from splitbrain.harness.worlds.file_calls import ANY_FILE, CAPABILITY_BY_CALL, Call, SyscallFault
 
@@ -39,7 +39,7 @@ from splitbrain.harness.worlds.file_calls import ANY_FILE, CAPABILITY_BY_CALL, C
 async def a_started_process_serves_clients_and_has_its_environment(probes: Probes) -> None:
     await probes.start()
     for node in NODES:
-        assert probes.cluster.running(node)
+        assert probes.cluster.is_process_running(node)
         assert await probes.ask(node, "environment", "PROBE_OF") == node
         assert await probes.ask(node, "environment", "PATH"), "the harness's environment must be inherited"
 
@@ -49,7 +49,7 @@ async def output_goes_to_the_end_of_the_nodes_log(probes: Probes) -> None:
     for _ in range(2):
         await probes.start("n1")
         await probes.cluster.kill("n1")
-    log = probes.cluster.log("n1").read_text()
+    log = probes.cluster.get_log_path("n1").read_text()
     assert log.count("probe serves\n") == 2, log
 
 
@@ -66,15 +66,24 @@ async def files_that_are_written_to_a_node_can_be_read_from_it(probes: Probes) -
 async def written_files_appear_in_the_home_directory(probes: Probes) -> None:
     cluster = probes.cluster
     await cluster.write("n1", "conf/settings", b"one")
-    assert (await cluster.run("n1", ["cat", f"{cluster.home('n1')}/conf/settings"])).stdout == b"one"
-    await cluster.run("n1", ["cp", f"{cluster.home('n1')}/conf/settings", f"{cluster.home('n1')}/data/copy"])
+    assert (
+        await cluster.run("n1", ["cat", f"{cluster.get_home_directory('n1')}/conf/settings"])
+    ).stdout == b"one"
+    await cluster.run(
+        "n1",
+        [
+            "cp",
+            f"{cluster.get_home_directory('n1')}/conf/settings",
+            f"{cluster.get_home_directory('n1')}/data/copy",
+        ],
+    )
     assert await cluster.read("n1", "data/copy") == b"one"
 
 
 @check("users", "commands")
 async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Probes) -> None:
     cluster = probes.cluster
-    home = cluster.home("n1")
+    home = cluster.get_home_directory("n1")
     script = f"id -un; touch {home}/data/mine; stat -c %U {home}/data/mine {home}/data"
     completed = await cluster.run("n1", ["sh", "-c", script], user="nobody")
     assert completed.stdout.split() == [b"nobody"] * 3, completed
@@ -106,7 +115,7 @@ async def a_node_runs_one_process(probes: Probes) -> None:
 @check()
 async def a_program_that_does_not_exist_is_an_error(probes: Probes) -> None:
     await assert_raises(SetupError, probes.cluster.start("n1", ["/no/such/program"], {}))
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
     await probes.start("n1")
 
 
@@ -114,11 +123,11 @@ async def a_program_that_does_not_exist_is_an_error(probes: Probes) -> None:
 async def stop_lets_the_process_exit_gracefully(probes: Probes) -> None:
     await probes.start("n1", "n2")
     await probes.cluster.stop("n1")
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
     assert await probes.is_refusing_connections("n1")
-    assert "asked to stop" in probes.cluster.log("n1").read_text()
+    assert "asked to stop" in probes.cluster.get_log_path("n1").read_text()
     assert probes.cluster.exits == [Exit("n1", "exit status 0", expected=True)]
-    assert probes.cluster.running("n2")
+    assert probes.cluster.is_process_running("n2")
 
 
 @check(name="stop_kills_what_does_not_end_itself")
@@ -126,7 +135,7 @@ async def stop_kills_a_process_that_ignores_sigterm(probes: Probes) -> None:
     await probes.start("n1", arguments=["stubborn"])
     await probes.cluster.stop("n1", timeout=suite.SILENCE_SECONDS)
     assert await probes.is_refusing_connections("n1")
-    assert "asked to stop" in probes.cluster.log("n1").read_text()
+    assert "asked to stop" in probes.cluster.get_log_path("n1").read_text()
     assert probes.cluster.exits == [Exit("n1", "killed by SIGKILL", expected=True)]
 
 
@@ -146,13 +155,13 @@ async def a_crash_is_reported_as_an_unexpected_exit(probes: Probes) -> None:
     }
     assert not any(record.expected for record in records)
     assert probes.cluster.exits == records
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
 
 
 @check("commands", name="a_command_runs_on_the_node_to_its_end")
 async def run_returns_the_commands_output_and_exit_code(probes: Probes) -> None:
     script = "import sys; print('out'); print('err', file=sys.stderr); sys.exit(4)"
-    python = probes.cluster.python("n1")
+    python = probes.cluster.get_python_command("n1")
     completed = await probes.cluster.run("n1", [*python, "-S", "-c", script])
     assert (completed.returncode, completed.stdout, completed.stderr) == (4, b"out\n", b"err\n")
     await probes.start("n2")
@@ -174,12 +183,12 @@ async def a_command_that_does_not_end_is_killed(probes: Probes) -> None:
 async def closing_ends_everything_and_may_be_repeated(probes: Probes) -> None:
     await probes.start("n1")
     async with probes.open_connection("n1") as (reader, writer):
-        await exchange(reader, writer, "say", "last words")
+        await send_probe_request(reader, writer, "say", "last words")
         await probes.cluster.close()
         await assert_closed(reader)
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
     await probes.cluster.close()
-    assert probes.cluster.log("n1").read_text() == "probe serves\nlast words\n"
+    assert probes.cluster.get_log_path("n1").read_text() == "probe serves\nlast words\n"
 
 
 @check("commands", name="closing_ends_what_processes_left_running")
@@ -198,7 +207,7 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
     assert cluster.capabilities <= CAPABILITIES.keys()
     attempts: dict[str, Callable[[], Awaitable[None]]] = {
         "commands": lambda: await_and_discard(cluster.run("n1", ["true"])),
-        "clients": lambda: await_and_discard(cluster.client(dict)),
+        "clients": lambda: await_and_discard(cluster.create_client_in_network(dict)),
         "users": lambda: await_and_discard(cluster.run("n1", ["true"], user="nobody")),
         "kill": lambda: cluster.kill("n1"),
         "pause": lambda: cluster.pause("n1"),
@@ -214,7 +223,7 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "bandwidth": lambda: cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)}),
         "protocols": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5, protocol="udp")}),
         "message order": lambda: cluster.shape({("n1", "n2"): Shape(held=True)}),
-        "resets": lambda: await_and_discard(cluster.reset([("n1", "n2")])),
+        "resets": lambda: await_and_discard(cluster.reset_tcp_connections([("n1", "n2")])),
         "little processor": lambda: cluster.apply_resource_limits("n1", ResourceLimits(processor=0.5)),
         "little memory": lambda: cluster.apply_resource_limits("n1", ResourceLimits(memory_mb=1.0)),
         "few descriptors": lambda: cluster.apply_resource_limits("n1", ResourceLimits(descriptors=1)),
@@ -223,11 +232,11 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "clock strobe": lambda: cluster.set_clock("n1", Skew(strobe=1.0, period=1.0)),
         "clock reading": lambda: await_and_discard(cluster.read_clock("n1")),
         "clock rate": lambda: cluster.set_clock("n1", Skew(rate=1.1)),
-        "slow disk": lambda: cluster.set_disk("n1", "slow"),
-        "stalled disk": lambda: cluster.set_disk("n1", "stalled"),
-        "full disk": lambda: cluster.set_disk("n1", "full"),
-        "failing disk": lambda: cluster.set_disk("n1", "failing"),
-        "read-only disk": lambda: cluster.set_disk("n1", "read-only"),
+        "slow disk": lambda: cluster.set_disk_condition("n1", "slow"),
+        "stalled disk": lambda: cluster.set_disk_condition("n1", "stalled"),
+        "full disk": lambda: cluster.set_disk_condition("n1", "full"),
+        "failing disk": lambda: cluster.set_disk_condition("n1", "failing"),
+        "read-only disk": lambda: cluster.set_disk_condition("n1", "read-only"),
         "rotten disk": lambda: await_and_discard(cluster.inject_bit_rot("n1", "any")),
         "misdirected disk": lambda: await_and_discard(cluster.inject_misdirected_write("n1", "any")),
         "write trap": lambda: _arm_syscall_fault(cluster, "write"),
@@ -252,7 +261,7 @@ async def _arm_syscall_fault(cluster: Cluster, call: Call) -> None:
 async def a_killed_node_is_gone_when_kill_returns(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.kill("n1")
-    assert not probes.cluster.running("n1")
+    assert not probes.cluster.is_process_running("n1")
     assert await probes.is_refusing_connections("n1")
     assert probes.cluster.exits == [Exit("n1", "killed by SIGKILL", expected=True)]
     assert await probes.ask("n2", "pid")
@@ -333,8 +342,8 @@ async def _assert_pause_delays_response(
     probes: Probes, stream: tuple[asyncio.StreamReader, asyncio.StreamWriter]
 ) -> None:
     await probes.cluster.pause("n1")
-    assert probes.cluster.running("n1")
-    answer = asyncio.ensure_future(exchange(*stream, "pid"))
+    assert probes.cluster.is_process_running("n1")
+    answer = asyncio.ensure_future(send_probe_request(*stream, "pid"))
     done, _ = await asyncio.wait([answer], timeout=suite.SILENCE_SECONDS)
     assert not done, "a paused process answered"
     assert await probes.ask("n2", "pid"), "other nodes must go on"
@@ -380,13 +389,13 @@ async def memory_and_descriptor_limits_apply_until_removed(probes: Probes) -> No
     """Check that limits on memory and file descriptors make allocations and opens fail, until removed."""
     await probes.start("n1")
     async with probes.open_connection("n1") as stream:
-        assert await exchange(*stream, "allocate", 200)
+        assert await send_probe_request(*stream, "allocate", 200)
         await probes.cluster.apply_resource_limits("n1", ResourceLimits(memory_mb=100.0, descriptors=0))
-        assert await exchange(*stream, "append", "kept") == "EMFILE"
-        assert not await exchange(*stream, "allocate", 200)
+        assert await send_probe_request(*stream, "append", "kept") == "EMFILE"
+        assert not await send_probe_request(*stream, "allocate", 200)
         await probes.cluster.apply_resource_limits("n1", NO_LIMITS)
-        assert await exchange(*stream, "append", "kept") is None
-        assert await exchange(*stream, "allocate", 200)
+        assert await send_probe_request(*stream, "append", "kept") is None
+        assert await send_probe_request(*stream, "allocate", 200)
 
 
 @check("little processor", "pause", name="who_has_little_of_the_processor_is_stopped_again_and_again")

@@ -225,7 +225,7 @@ class Check:
     body: Callable[[Probes], Awaitable[None]]
 
     @property
-    def closes(self) -> bool:
+    def closes_cluster(self) -> bool:
         """Whether the check closes its cluster, so that later checks cannot reuse it."""
         return self.name.startswith("closing")
 
@@ -239,12 +239,15 @@ class Check:
         finally:
             await cluster.close()
 
+    # The names of earlier releases.
+    closes = closes_cluster
+
 
 CHECKS: list[Check] = []
 """All registered checks."""
 
 
-def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
+def list_applicable_checks(world: World, besides: Set[str] = frozenset()) -> list[Check]:
     """Return the conformance checks that apply to the world, according to its capabilities.
 
     `besides` lists capabilities to assume in addition to `world.capabilities`. For a
@@ -281,7 +284,7 @@ class Probes:
     async def start(self, *nodes: str, arguments: Sequence[str] = ()) -> None:
         """Start the probe on the given nodes, by default on all, and wait until it serves requests."""
         for node in nodes or NODES:
-            probe = self._probe or [*self.cluster.python(node), *PROBE_ARGUMENTS]
+            probe = self._probe or [*self.cluster.get_python_command(node), *PROBE_ARGUMENTS]
             await self.cluster.start(node, [*probe, *arguments], {"PROBE_OF": node})
         await asyncio.gather(*(self.ask(node, "pid") for node in nodes or NODES))
 
@@ -292,7 +295,7 @@ class Probes:
             while True:
                 try:
                     async with self.open_connection(node, port) as (reader, writer):
-                        return await exchange(reader, writer, *request)
+                        return await send_probe_request(reader, writer, *request)
                 except ConnectionRefusedError:
                     await asyncio.sleep(0.01)
 
@@ -369,7 +372,7 @@ class Probes:
         await asyncio.sleep(SILENCE_SECONDS)
         return await find_links_with_arrivals()
 
-    async def assert_passing(self, links: Collection[Link]) -> None:
+    async def assert_only_links_work(self, links: Collection[Link]) -> None:
         """Assert that datagrams arrive on these links and on no other."""
         passing = await self.find_working_links(links)
         assert passing == set(links), f"{sorted(passing)} pass instead of {sorted(links)}"
@@ -379,9 +382,12 @@ class Probes:
     refuses = is_refusing_connections
     links_that_pass = find_working_links
     stream = open_connection
+    assert_passing = assert_only_links_work
 
 
-async def exchange(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *request: Any) -> Any:
+async def send_probe_request(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *request: Any
+) -> Any:
     """Send one request to the test program over an open connection, and return its decoded response."""
     writer.write(json.dumps(request).encode() + b"\n")
     line = await reader.readline()
@@ -410,3 +416,7 @@ async def assert_closed(reader: asyncio.StreamReader) -> None:
             assert await reader.read() == b""
         except ConnectionResetError:
             pass
+
+
+# The names of earlier releases.
+checks_of = list_applicable_checks

@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness.worlds import Skew, SyscallFaultCluster
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, Probes, check, exchange
+from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, Probes, check, send_probe_request
 from splitbrain.harness.worlds.file_calls import ANY_FILE, SyscallFault
 
 _ENDLESS_SECONDS = 600.0
@@ -147,7 +147,7 @@ async def _hold_append(probes: Probes, fault: SyscallFault) -> AsyncIterator[asy
 async def _send_request(probes: Probes, *request: str) -> AsyncIterator[asyncio.Future[Any]]:
     """Send a request to n1, and yield the future of its response, which may never come."""
     async with probes.open_connection("n1") as stream:
-        response = asyncio.ensure_future(exchange(*stream, *request))
+        response = asyncio.ensure_future(send_probe_request(*stream, *request))
         try:
             yield response
         finally:

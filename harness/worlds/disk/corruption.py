@@ -22,7 +22,7 @@ TAIL_BYTES = 8 * SECTOR_BYTES
 BLOCK_BYTES = 1 << 20
 
 
-def rot(path: str, size: int) -> str | None:
+def flip_random_bit(path: str, size: int) -> str | None:
     """Flip one bit in the first `size` bytes of the file. Return a description, or None if `size` is 0."""
     if not size:
         return None
@@ -34,7 +34,7 @@ def rot(path: str, size: int) -> str | None:
     return f"byte {at} of {path}"
 
 
-def misdirect(path: str, size: int) -> str | None:
+def move_random_sector(path: str, size: int) -> str | None:
     """Copy one random sector of the file over another, and fill the source sector with zeros.
 
     Both lie in the first `size` bytes. Returns a description of the damage, or None if the file is too short.
@@ -77,7 +77,7 @@ def main() -> None:
     files = {
         path for pattern in patterns for path in glob.glob(pattern, recursive=True) if os.path.isfile(path)
     }
-    damage = {"rot": rot, "misdirect": misdirect}[kind]
+    damage = {"rot": flip_random_bit, "misdirect": move_random_sector}[kind]
     for path in random.sample(sorted(files), len(files)):
         done = damage(path, _find_data_length(path))
         if done is not None:

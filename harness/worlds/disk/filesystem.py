@@ -55,7 +55,7 @@ class _File:
         """The number of the last directory operation that affected this file, or an entry of this
         directory."""
 
-    def path(self) -> str:
+    def get_backing_path(self) -> str:
         """Return the file's path in the backing directory.
 
         Raises OSError if the file has been deleted, and exists only because it is still open.
@@ -65,10 +65,10 @@ class _File:
         if not self.names:
             raise OSError(errno.ESTALE, "the file was deleted")
         directory, name = self.names[0]
-        return f"{directory.path()}/{name}"
+        return f"{directory.get_backing_path()}/{name}"
 
     def read_status(self) -> os.stat_result:
-        return os.fstat(self.handle) if self.handle >= 0 else os.lstat(self.path())
+        return os.fstat(self.handle) if self.handle >= 0 else os.lstat(self.get_backing_path())
 
     def encode_attributes(self) -> bytes:
         return fuse.encode_attributes(self.read_status(), self.hidden_links)
@@ -94,7 +94,9 @@ class FileSystem:
             fuse.LOOKUP: self._look_up_name,
             fuse.GETATTR: lambda request: self._get_file(request.inode).encode_attributes(),
             fuse.SETATTR: self._set_attributes,
-            fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.inode).path())),
+            fuse.READLINK: lambda request: os.fsencode(
+                os.readlink(self._get_file(request.inode).get_backing_path())
+            ),
             fuse.SYMLINK: self._make_symlink,
             fuse.MKNOD: self._handle_mknod,
             fuse.MKDIR: self._make_directory,
@@ -181,11 +183,11 @@ class FileSystem:
         """
         directory = self._get_file(request.inode)
         name = _decode_name(request.body, name_offset)
-        return directory, name, f"{directory.path()}/{name}"
+        return directory, name, f"{directory.get_backing_path()}/{name}"
 
     def _find_entry(self, directory: _File, name: str) -> tuple[_File, bytes]:
         """Look up `name` in the directory, and return the file and its encoded FUSE entry."""
-        status = os.lstat(f"{directory.path()}/{name}")
+        status = os.lstat(f"{directory.get_backing_path()}/{name}")
         file = self._known.get(status.st_ino)
         if file is None:
             self._numbers += 1
@@ -239,7 +241,7 @@ class FileSystem:
     def _make_hard_link(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, _LINK.size)
         (number,) = _LINK.unpack_from(request.body)
-        os.link(self._get_file(number).path(), path, follow_symlinks=False)
+        os.link(self._get_file(number).get_backing_path(), path, follow_symlinks=False)
         file, entry = self._find_entry(directory, name)
         self._record_directory_operation(lambda: os.unlink(path), directory, file)
         return entry
@@ -303,7 +305,7 @@ class FileSystem:
         directory, name, path = self._parse_directory_entry(request, name_offset)
         target = self._get_file(_RENAME.unpack_from(request.body)[0])
         new = _decode_name(request.body, name_offset + len(os.fsencode(name)) + 1)
-        there = f"{target.path()}/{new}"
+        there = f"{target.get_backing_path()}/{new}"
         moved, _ = self._find_entry(directory, name)
         back: Callable[[], object] | None = None
         commit = None
@@ -338,7 +340,7 @@ class FileSystem:
         The descriptor is closed after the block, unless a process has the file open through the FUSE mount.
         """
         if file.handle < 0:
-            file.handle = os.open(file.path(), os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
+            file.handle = os.open(file.get_backing_path(), os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
         try:
             yield file.handle
         finally:
@@ -411,9 +413,9 @@ class FileSystem:
                 os.ftruncate(handle, size)
         if wanted & (fuse.SET_UID | fuse.SET_GID):
             owner, group = wanted & fuse.SET_UID, wanted & fuse.SET_GID
-            os.lchown(file.path(), uid if owner else -1, gid if group else -1)
+            os.lchown(file.get_backing_path(), uid if owner else -1, gid if group else -1)
         if wanted & fuse.SET_MODE:
-            os.chmod(file.path(), stat.S_IMODE(mode))
+            os.chmod(file.get_backing_path(), stat.S_IMODE(mode))
         if wanted & (fuse.SET_ATIME | fuse.SET_MTIME):
             status, now = file.read_status(), time.time_ns()
             accessed_ns = now if wanted & fuse.SET_ATIME_NOW else accessed * 10**9 + a_rest
@@ -422,7 +424,7 @@ class FileSystem:
                 accessed_ns if wanted & fuse.SET_ATIME else status.st_atime_ns,
                 changed_ns if wanted & fuse.SET_MTIME else status.st_mtime_ns,
             )
-            os.utime(file.path(), ns=times, follow_symlinks=False)
+            os.utime(file.get_backing_path(), ns=times, follow_symlinks=False)
         return file.encode_attributes()
 
     # --- Directories
@@ -435,7 +437,7 @@ class FileSystem:
     def _read_directory(self, request: Request) -> bytes:
         handle, start, bytes_max = _READ.unpack_from(request.body)
         if start == 0:
-            with os.scandir(self._get_file(request.inode).path()) as entries:
+            with os.scandir(self._get_file(request.inode).get_backing_path()) as entries:
                 self._listings[handle] = [
                     (entry.name, entry.inode(), entry.stat(follow_symlinks=False).st_mode)
                     for entry in entries

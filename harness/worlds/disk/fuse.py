@@ -64,7 +64,7 @@ _DIRECTORY_ENTRY = struct.Struct("<QQII")
 _STATFS = struct.Struct("<QQQQQIIII24x")
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why this process cannot mount a FUSE file system, with the remedy, or None if it can."""
     try:
         os.close(os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC))

@@ -214,17 +214,17 @@ class AdoptedCluster(ContainerCluster):
     def get_container_name(self, node: str) -> str:
         return self._found[node].name
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         """Return the container's working directory."""
         return self._found[node].home
 
     async def read(self, node: str, name: str) -> bytes:
-        return await run_on_thread(self._read_file, node, os.path.join(self.home(node), name))
+        return await run_on_thread(self._read_file, node, os.path.join(self.get_home_directory(node), name))
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         self._raise_unsupported(node, f"{name} is not written")
 
-    def python(self, node: str) -> Sequence[str]:
+    def get_python_command(self, node: str) -> Sequence[str]:
         self._raise_unsupported(node, "there is no Python of this project")
 
     async def start(
@@ -240,7 +240,7 @@ class AdoptedCluster(ContainerCluster):
 
     async def start_again(self, node: str) -> None:
         async with self._starts[node]:
-            if self.running(node):
+            if self.is_process_running(node):
                 return
             await self._send_request_to_hub({"op": "expect", "node": self._index[node]})
             try:
@@ -296,7 +296,7 @@ class AdoptedCluster(ContainerCluster):
                     return
                 await asyncio.sleep(_POLL_SECONDS)
             async with self._starts[node]:
-                if not self.running(node):
+                if not self.is_process_running(node):
                     await self._refresh_address(node)
         except (SetupError, InjectionError):
             # The crash is already reported, and the node counts as dead. If it stayed expected, the bridge
@@ -326,7 +326,9 @@ class AdoptedCluster(ContainerCluster):
                 f"{node}, the container {self._found[node].name}, does not run: no network",
             )
 
-    async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
         """Create a client in the cluster's network, and return its proxy.
 
         If `at` names a node, the client shares that container's network, and stops working when the node is
@@ -335,7 +337,7 @@ class AdoptedCluster(ContainerCluster):
         if at is not None:
             self._check_has_address(at)
         try:
-            return await super().client(factory, *arguments, at=at)
+            return await super().create_client_in_network(factory, *arguments, at=at)
         except SetupError:
             if at is not None:
                 self._check_has_address(at)  # the node may have stopped meanwhile

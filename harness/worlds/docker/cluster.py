@@ -141,12 +141,12 @@ class Docker(metaclass=KeepsOldNames):
         else:
             missing += [
                 (CLOCK_CAPABILITIES, probed.clocks_missing),
-                (DISK_CAPABILITIES, self._why_no_disk_faults()),
+                (DISK_CAPABILITIES, self._explain_missing_disk_faults()),
                 (SYSCALL_CAPABILITIES, probed.syscalls_missing),
             ]
         return {ability: why for abilities, why in missing if why is not None for ability in abilities}
 
-    def _why_no_disk_faults(self) -> str | None:
+    def _explain_missing_disk_faults(self) -> str | None:
         with closing(Engine()) as engine:
             if engine.url not in _disks_missing:
                 try:
@@ -180,7 +180,7 @@ class Docker(metaclass=KeepsOldNames):
                 f"cannot detect which faults the Docker engine at {engine.url} supports: {stderr}"
             ) from None
         finally:
-            hub.end()
+            hub.close_and_wait()
             engine.await_removal(hub.container)
 
     def clean(self) -> Iterator[str]:
@@ -324,7 +324,9 @@ class DockerCluster(ContainerCluster):
         return self._start_container(
             node,
             self._image.name,
-            self._image.build_module_command("node", self.home(node), *(["disk"] if self._has_disks else [])),
+            self._image.build_module_command(
+                "node", self.get_home_directory(node), *(["disk"] if self._has_disks else [])
+            ),
             hostname=node,
             environment={"PATH": self._image.environment.get("PATH", os.defpath)},
             networking_config={"EndpointsConfig": {self._network: place}},
@@ -377,7 +379,7 @@ class DockerCluster(ContainerCluster):
         self._index[node]
         return self._make_resource_name(node)
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         self._index[node]
         return f"/home/{node}"
 
@@ -395,10 +397,12 @@ class DockerCluster(ContainerCluster):
 
     def _upload_archive_to_home(self, node: str, archive: bytes) -> None:
         with self._engine.translate_errors(f"write to {node}"):
-            self._engine.api.put_archive(self.get_container_name(node), self.home(node), archive)
+            self._engine.api.put_archive(
+                self.get_container_name(node), self.get_home_directory(node), archive
+            )
 
     async def read(self, node: str, name: str) -> bytes:
-        return await run_on_thread(self._read_file, node, f"{self.home(node)}/{name}")
+        return await run_on_thread(self._read_file, node, f"{self.get_home_directory(node)}/{name}")
 
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None

@@ -219,7 +219,7 @@ class Engine:
             except BaseException:
                 self.remove(made)
                 if attached is not None:
-                    attached.end()
+                    attached.close_and_wait()
                 raise
         return attached
 
@@ -305,7 +305,7 @@ class AttachedStreams:
         """Send EOF to the program, and unblock a `read` on another thread. Idempotent."""
         _shut_down_socket(self._socket)
 
-    def end(self) -> None:
+    def close_and_wait(self) -> None:
         """Close the stream, and wait until the program has closed it too."""
         self.close()
         try:
@@ -315,7 +315,7 @@ class AttachedStreams:
             self._socket.close()
             self._raw.close()
 
-    def as_socket(self) -> socket.socket:
+    def open_relay_socket(self) -> socket.socket:
         """Return a socket that is connected to the program's standard streams.
 
         Two background threads copy the socket's data to the program's stdin, and its stdout to the socket.
@@ -345,7 +345,7 @@ class AttachedStreams:
                 pass
             # Unblock the other thread's `recv` on the same socket.
             _shut_down_socket(sock)
-        self.end()
+        self.close_and_wait()
 
     def _recv_exactly(self, count: int) -> bytes:
         data = b""

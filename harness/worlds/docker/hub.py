@@ -58,13 +58,13 @@ def main() -> None:
         case ["sweep"]:
             remove_leftover_rules()
         case ["disks"]:
-            sys.stdout.write(f"{json.dumps(fuse.why_unavailable())}\n")
+            sys.stdout.write(f"{json.dumps(fuse.explain_why_unavailable())}\n")
         case ["probe"]:
             found = [
                 describe_traffic_shaper(),
-                vdso.why_unavailable(),
-                reset.why_unavailable(),
-                syscalls.why_unavailable(),
+                vdso.explain_why_unavailable(),
+                reset.explain_why_unavailable(),
+                syscalls.explain_why_unavailable(),
             ]
             sys.stdout.write(f"{json.dumps(found)}\n")
         case [name]:

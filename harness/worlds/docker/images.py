@@ -83,7 +83,7 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
     """
     try:
         sources, programs = bundle.list_splitbrain_source_files(), bundle.list_runtime_files()
-        name = f"{_OWN}:{bundle.fingerprint([*programs, *sources])}"
+        name = f"{_OWN}:{bundle.compute_fingerprint([*programs, *sources])}"
         if not engine.has_image(name):
             loader, libraries = bundle.find_libraries(programs)
             loading = [loader, *sorted({os.path.dirname(path) for path in libraries})]
@@ -111,7 +111,7 @@ def build_image_with_packages(
     if not (files := packages.list_files_with_dependencies(packages.require_installed(names))):
         return base
     paths = [path for path, _ in files]
-    name = f"{base.name}-{bundle.fingerprint(paths)}"
+    name = f"{base.name}-{bundle.compute_fingerprint(paths)}"
     if not engine.has_image(name):
         site = sysconfig.get_path("purelib")
         with tempfile.TemporaryFile() as context:

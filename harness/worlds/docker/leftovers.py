@@ -67,7 +67,7 @@ def _remove_leftover_firewall_rules(engine: Engine) -> Iterator[str]:
     # List the live runs last, so that a run which has just added cuts is not taken for dead.
     dead = sorted(set(found) - _find_live_runs(engine))
     sweeper.write(json.dumps(dead).encode() + b"\n")
-    sweeper.end()
+    sweeper.close_and_wait()
     engine.await_removal(sweeper.container)
     yield from (f"cuts of run {run}" for run in dead)
 

@@ -103,7 +103,7 @@ class ContainerCluster(DiskFaultCluster):
         try:
             _, greeting = read_frame(attached.read)
         except EOFError:
-            attached.end()
+            attached.close_and_wait()
             stderr = attached.stderr_tail.decode(errors="replace").strip()
             raise SetupError(f"the container {name} ended at once: {stderr}") from None
         return HarnessTunnelEnd(attached), json.loads(greeting)
@@ -136,7 +136,7 @@ class ContainerCluster(DiskFaultCluster):
                 raise IsADirectoryError(path)
             return file.read()
 
-    def enter(self, node: str) -> str:
+    def build_shell_command(self, node: str) -> str:
         return f"docker exec -it {self.get_container_name(node)} sh"
 
     # --- Links and clients
@@ -173,7 +173,7 @@ class ContainerCluster(DiskFaultCluster):
             stderr = attached.stderr_tail.decode(errors="replace").strip().rpartition("\n")[2]
             raise InjectionError(stderr) from error
         finally:
-            attached.end()
+            attached.close_and_wait()
             self._engine.await_removal(attached.container)
             del self._attached[role]
 
@@ -212,13 +212,13 @@ class ContainerCluster(DiskFaultCluster):
         stream.write(f"{address} {port}\n".encode())
         answer = stream.read_line()
         if answer.strip():
-            stream.end()
+            stream.close_and_wait()
             raise OSError(int(answer), os.strerror(int(answer)))
-        return stream.as_socket()
+        return stream.open_relay_socket()
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
         attached = await run_on_thread(self._start_client_container, at)
-        return await ClientHost.from_socket(attached.as_socket(), self._directory / "clients.log")
+        return await ClientHost.from_socket(attached.open_relay_socket(), self._directory / "clients.log")
 
     def _get_extra_hosts_entries(self) -> dict[str, str]:
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""

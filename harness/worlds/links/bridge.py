@@ -38,7 +38,7 @@ def describe_traffic_shaper() -> str:
     The result is "netem" if the kernel's netem works. Otherwise it names the fallback, splitbrain's
     user-space switch, and says why netem is unavailable. Call this only in a private network namespace.
     """
-    missing = netem.why_unavailable()
+    missing = netem.explain_why_unavailable()
     return "netem" if missing is None else f"splitbrain's own switch, since {missing}"
 
 

@@ -116,7 +116,7 @@ class _DatagramQueue:
         if len(self.items) < QUEUE_PACKETS_MAX:
             self.items.append(frame)
 
-    def pop_piece(self, *, is_flushing: bool) -> bytes:
+    def pop_next_frame(self, *, is_flushing: bool) -> bytes:
         return self.items.pop(random.randrange(len(self.items)))
 
 
@@ -131,13 +131,15 @@ class _ConnectionQueue:
     piece_bytes: int = PIECE_BYTES_MAX
 
     def add(self, segment: _Segment) -> None:
-        if len(self.items) >= QUEUE_PACKETS_MAX or any(_is_part_of(segment, one) for one in self.items):
+        if len(self.items) >= QUEUE_PACKETS_MAX or any(
+            _is_segment_contained_in(segment, one) for one in self.items
+        ):
             return
         self.items.append(segment)
         if segment.payload:
             self.piece_bytes = max(PIECE_BYTES_MIN, min(self.piece_bytes, len(segment.payload)))
 
-    def pop_piece(self, *, is_flushing: bool) -> bytes:
+    def pop_next_frame(self, *, is_flushing: bool) -> bytes:
         segment, size = self.items.popleft(), PIECE_BYTES_MAX if is_flushing else self.piece_bytes
         if len(segment.payload) > size:
             segment, rest = segment.split(size)
@@ -145,7 +147,7 @@ class _ConnectionQueue:
         return self.prefix + segment.encode()
 
 
-def _is_part_of(segment: _Segment, other: _Segment) -> bool:
+def _is_segment_contained_in(segment: _Segment, other: _Segment) -> bool:
     return (segment.sequence - other.sequence) % _SEQUENCE_SPACE + segment.length <= other.length
 
 
@@ -169,11 +171,11 @@ class MessageGates(Generic[_Link]):
                 self._schedule_next_piece(link, queue, now + start_ms / 1000)
                 continue
             while queue.items:
-                flushed.append((link, queue.pop_piece(is_flushing=True)))
+                flushed.append((link, queue.pop_next_frame(is_flushing=True)))
             del self._queues[link, connection]
         return flushed
 
-    def try_holding(self, link: _Link, frame: bytes, now: float) -> bool:
+    def try_to_hold_frame(self, link: _Link, frame: bytes, now: float) -> bool:
         """Take the frame and return True, or return False if the caller should deliver it now."""
         if link not in self._shapes:
             return False
@@ -199,7 +201,7 @@ class MessageGates(Generic[_Link]):
         """Yield one piece from each queue whose gap has passed."""
         due = [(link, queue) for (link, _), queue in self._queues.items() if queue.due <= now]
         for link, queue in sorted(due, key=lambda item: item[1].due):
-            yield link, queue.pop_piece(is_flushing=False)
+            yield link, queue.pop_next_frame(is_flushing=False)
             self._schedule_next_piece(link, queue, now)
 
     def find_next_release_time(self) -> float:

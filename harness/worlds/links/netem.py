@@ -36,7 +36,7 @@ _DEVIATIONS, _UNIT = 4, 8192
 """The range of a distribution table in standard deviations, and the table value of one deviation."""
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why netem is unavailable, or None if it works.
 
     Call this only in a private network namespace, because the test installs a queue on the loopback

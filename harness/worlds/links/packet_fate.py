@@ -11,7 +11,7 @@ from typing import NamedTuple
 from splitbrain.harness.worlds.shapes import QUEUE_SECONDS, Shape
 
 
-class Arrival(NamedTuple):
+class PacketArrival(NamedTuple):
     """The time at which a packet reaches its receiver, and whether it is corrupted.
 
     A lost packet has no arrival, and a duplicated packet has two.
@@ -31,7 +31,7 @@ class LinkModel:
         self._last = 0.0
         """The arrival time of the latest packet."""
 
-    def draw_arrivals(self, size: int, now: float) -> list[Arrival]:
+    def draw_arrivals(self, size: int, now: float) -> list[PacketArrival]:
         """Decide at random when a packet of `size` bytes that is sent at `now` reaches the receiver.
 
         Returns no arrival if the packet is lost, two if it is duplicated, and otherwise one.
@@ -49,12 +49,12 @@ class LinkModel:
             due = self._last = max(due + random.random() * shape.jitter_ms / 1000, self._last)
         roll -= shape.lost
         if roll < shape.corrupted:
-            return [Arrival(due, damaged=True)]
+            return [PacketArrival(due, damaged=True)]
         roll -= shape.corrupted
         if roll >= shape.twice + shape.late:
-            return [Arrival(due)]
-        later = Arrival(due + random.random() * shape.delay_ms_max / 1000)
-        return [Arrival(due), later] if roll < shape.twice else [later]
+            return [PacketArrival(due)]
+        later = PacketArrival(due + random.random() * shape.delay_ms_max / 1000)
+        return [PacketArrival(due), later] if roll < shape.twice else [later]
 
 
 def flip_bit(packet: bytes, transport: int) -> bytes | None:

@@ -69,7 +69,7 @@ def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Connecti
     return found
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why TCP connections cannot be reset in this network namespace, or None if they can.
 
     Calling this does not affect any connection.

@@ -83,14 +83,14 @@ class Switch:
         self._control = ours.makefile("rw")
         ours.close()
 
-    def configure(self, carried: Configuration) -> None:
-        """Replace the switch's configuration. `carried` lists the links to forward, with their loss and
+    def configure(self, configuration: Configuration) -> None:
+        """Replace the switch's configuration. `configuration` lists the links to forward, with their loss and
         delay.
 
         Raises OSError on failure, after which the switch's configuration is unknown.
         """
         try:
-            self._control.write(json.dumps(carried) + "\n")
+            self._control.write(json.dumps(configuration) + "\n")
             self._control.flush()
             answer = self._control.readline()
         except OSError:
@@ -142,13 +142,14 @@ class _PacketForwarder:
         self._numbers = itertools.count()
         self._gates = MessageGates[_Link](_HEADER_BYTES, _ETHERNET_BYTES)
 
-    def replace_configuration(self, carried: Configuration) -> None:
-        """Forward packets on the links in `carried` from now on, with the loss and delay that it specifies.
+    def replace_configuration(self, configuration: Configuration) -> None:
+        """Forward packets on the links in `configuration` from now on, with the loss and delay that it
+        specifies.
 
         Opens the packet sockets that the new links need, and closes those that are no longer used.
         """
         before, self._models = self._models, {}
-        for shape, routes in carried:
+        for shape, routes in configuration:
             for sender, address, receiver in routes:
                 link, model = (
                     _Link(sender, bytes.fromhex(address.replace(":", ""))),
@@ -209,7 +210,7 @@ class _PacketForwarder:
         now = time.monotonic()
         while self._waiting and self._waiting[0][0] <= now:
             _, _, link, frame = heapq.heappop(self._waiting)
-            if link in self._models and not self._gates.try_holding(link, frame, now):
+            if link in self._models and not self._gates.try_to_hold_frame(link, frame, now):
                 self._send_frame(self._models[link][1], frame)
         for link, frame in self._gates.release_due_frames(now):
             self._send_frame(self._models[link][1], frame)

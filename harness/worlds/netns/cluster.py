@@ -241,7 +241,7 @@ class NetnsCluster(DiskFaultCluster):
         specs = [
             {
                 "name": node,
-                "directory": self.home(node),
+                "directory": self.get_home_directory(node),
                 "address": self.address(node),
                 "fd": fd,
                 "disk": self._has_disks,
@@ -271,7 +271,7 @@ class NetnsCluster(DiskFaultCluster):
     def address(self, node: str) -> str:
         return f"{NETWORK}{self._index[node] + 1}"
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         return str(self._get_home_path(node))
 
     def _get_home_path(self, node: str) -> Path:
@@ -286,11 +286,11 @@ class NetnsCluster(DiskFaultCluster):
     async def read(self, node: str, name: str) -> bytes:
         return (self._get_home_path(node) / name).read_bytes()
 
-    def enter(self, node: str) -> str:
+    def build_shell_command(self, node: str) -> str:
         assert self._helper is not None
         (hub,) = _list_children(self._helper.pid)
         # Each node's init has the node's home as its working directory.
-        home = self.home(node)
+        home = self.get_home_directory(node)
         init = next(pid for pid in _list_children(hub) if os.readlink(f"/proc/{pid}/cwd") == home)
         return f"nsenter --target {init} --user --preserve-credentials --net --mount --pid --uts --ipc sh"
 

@@ -121,10 +121,10 @@ def _report_supported_features() -> NoReturn:
     with _suspend_auto_reaping():
         found = [
             describe_traffic_shaper(),
-            vdso.why_unavailable(),
-            fuse.why_unavailable(),
-            reset.why_unavailable(),
-            syscalls.why_unavailable(),
+            vdso.explain_why_unavailable(),
+            fuse.explain_why_unavailable(),
+            reset.explain_why_unavailable(),
+            syscalls.explain_why_unavailable(),
         ]
     print(json.dumps(found))  # noqa: T201
     sys.exit(0)

@@ -152,7 +152,7 @@ class _ClientRegistry:
         before = -1.0
         try:
             # The thread may have ended once `made` is done, so that check comes first.
-            while not made.done() and (ran := thread.cpu_seconds()) > before:
+            while not made.done() and (ran := thread.read_cpu_seconds()) > before:
                 before = ran
                 await asyncio.wait([made], timeout=_IDLE_SECONDS)
         finally:
@@ -235,7 +235,7 @@ class _WorkerThread:
     def is_busy(self) -> bool:
         return self._waiting > 0
 
-    def cpu_seconds(self) -> float:
+    def read_cpu_seconds(self) -> float:
         """Return the CPU time that the thread has used. The thread must still be alive."""
         assert self._thread.ident is not None
         return time.clock_gettime(time.pthread_getcpuclockid(self._thread.ident))

@@ -53,7 +53,7 @@ class Stream(Protocol):
         """Send EOF to the remote end, and unblock a `read` on another thread. Idempotent."""
         ...
 
-    def end(self) -> None:
+    def close_and_wait(self) -> None:
         """Close the stream, and wait until the remote end has closed it too."""
         ...
 
@@ -113,7 +113,7 @@ class HarnessTunnelEnd:
             pass
         finally:
             # The other thread is waiting for a request, or writing to the closed stream.
-            self._stream.end()
+            self._stream.close_and_wait()
             self._inner.shutdown(socket.SHUT_RDWR)
             self._requests.join()
             self._inner.close()

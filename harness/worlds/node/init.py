@@ -287,7 +287,7 @@ class _InitProcess:
         from splitbrain.harness.worlds.node import syscalls  # imported late: few nodes need it
 
         if self._syscalls is None:
-            if (why := syscalls.why_unavailable()) is not None:
+            if (why := syscalls.explain_why_unavailable()) is not None:
                 raise Refused(why)
             self._syscalls = syscalls.SyscallSupervisor(os.path.join(os.getcwd(), "data"), calls)
         return self._syscalls
@@ -338,18 +338,18 @@ class _InitProcess:
 
         if self._clock is not None or self._ids:
             raise Refused("the speed must be set before the node's first process and clock fault")
-        if (why := faster.why_unavailable()) is not None:
+        if (why := faster.explain_why_unavailable()) is not None:
             raise Refused(why)
         self._clock = self._fast_clock = faster.FastClock(speed)
         self._fast_clock.trace_forked_children()
 
-    def _call_with_skew_controller(self, do: Callable[[Clock | FastClock], _Result]) -> _Result:
+    def _call_with_skew_controller(self, action: Callable[[Clock | FastClock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:
             self._clock = node.Clock()
         try:
-            return do(self._clock)
+            return action(self._clock)
         except vdso.ClockUnsupported as error:
             raise Refused(str(error)) from error
 

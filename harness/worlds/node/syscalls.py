@@ -79,7 +79,7 @@ _COUNTS_MAX = 300
 _classify_file = lru_cache(maxsize=1024)(classify_file)
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why system calls cannot be watched on this machine, or None if they can."""
     if (machine := os.uname().machine) != "x86_64":
         return f"faults at system calls need x86_64, and this machine is {machine}"
@@ -100,10 +100,12 @@ def why_unavailable() -> str | None:
 
 
 def _assemble_filter(calls: Collection[str]) -> bytes:
-    notify = seccomp.give(seccomp.NOTIFY)
+    notify = seccomp.build_return_rule(seccomp.NOTIFY)
     return seccomp.assemble_filter(
         {
-            number: seccomp.if_argument_above(0, _STDERR, notify) if syscall.call == "write" else notify
+            number: seccomp.build_argument_above_rule(0, _STDERR, notify)
+            if syscall.call == "write"
+            else notify
             for number, syscall in _SYSCALLS.items()
             if syscall.call in calls
         }

@@ -106,7 +106,7 @@ def find_libraries(files: Iterable[str]) -> tuple[str, set[str]]:
     return loader, found
 
 
-def fingerprint(files: Iterable[str]) -> str:
+def compute_fingerprint(files: Iterable[str]) -> str:
     """Return a short hash of the files' paths, sizes, modification times and modes.
 
     Bytecode files are ignored, because Python creates them on demand.

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain._compat.renamed import CLIENT_METHODS
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
@@ -79,6 +80,7 @@ class ClientHost:
         number = next(self._numbers)
         methods = await self._send_and_await_response("make", number, order)
         members = {method: _make_proxy_method(method) for method in methods}
+        members |= {old: members[new] for old, new in CLIENT_METHODS.items() if {old, new} <= members.keys()}
         return type(name, (_ClientProxy,), {**members, "close": _ClientProxy.close})(self, number)
 
     @property

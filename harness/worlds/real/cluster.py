@@ -21,7 +21,7 @@ from splitbrain.harness.worlds import (
     make_unsupported_error,
     node_logs,
 )
-from splitbrain.harness.worlds.fast_loop import stretch
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
@@ -67,7 +67,7 @@ class RealCluster(ABC):
         self._node_speeds: dict[str | None, Speed] = {}
         """The same speed, relative to the clock of each node's host."""
 
-    def log(self, node: str) -> Path:
+    def get_log_path(self, node: str) -> Path:
         self._index[node]
         return self._directory / node / "log"
 
@@ -76,7 +76,7 @@ class RealCluster(ABC):
     async def _start_process(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        log = os.open(self.log(node), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+        log = os.open(self.get_log_path(node), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
             await self._hosts[node].start(argv, env, log, user, self._watched_calls)
         finally:
@@ -89,16 +89,18 @@ class RealCluster(ABC):
 
         Polling is necessary because the processes write to their logs directly.
         """
-        running = [node for node, host in self._hosts.items() if host.running]
+        running = [node for node, host in self._hosts.items() if host.is_running]
         for node in running:
-            node_logs.shorten_log(self.log(node))
+            node_logs.shorten_log(self.get_log_path(node))
         loop = asyncio.get_running_loop()
         self._log_timer = (
-            loop.call_later(stretch(_LOG_CHECK_SECONDS), self._shorten_oversized_logs) if running else None
+            loop.call_later(convert_real_to_loop_seconds(_LOG_CHECK_SECONDS), self._shorten_oversized_logs)
+            if running
+            else None
         )
 
-    def running(self, node: str) -> bool:
-        return self._hosts[node].running
+    def is_process_running(self, node: str) -> bool:
+        return self._hosts[node].is_running
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
         await self._abandon_syscall_fault(node)
@@ -109,7 +111,7 @@ class RealCluster(ABC):
         await self._hosts[node].request({"op": "kill"})
 
     async def pause(self, node: str) -> None:
-        if not self.running(node):
+        if not self.is_process_running(node):
             raise InjectionError(f"{node} runs no process that could be paused")
         await self._hosts[node].request({"op": "pause"})
 
@@ -166,7 +168,7 @@ class RealCluster(ABC):
         self._subscribers.append(callback)
 
     def _handle_exit(self, record: Exit) -> None:
-        node_logs.shorten_log(self.log(record.node))
+        node_logs.shorten_log(self.get_log_path(record.node))
         self.exits.append(record)
         for callback in self._subscribers:
             callback(record)
@@ -221,7 +223,7 @@ class RealCluster(ABC):
                 for node, to in targets.items()
             )
         )
-        await asyncio.sleep(stretch(_PROBE_SECONDS))
+        await asyncio.sleep(convert_real_to_loop_seconds(_PROBE_SECONDS))
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
         request = {"op": "receive probes", "token": token}
@@ -239,7 +241,7 @@ class RealCluster(ABC):
 
     # --- Connections
 
-    async def reset(self, links: Iterable[Link]) -> int:
+    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
         """Reset the TCP connections between the given pairs of nodes, and return their number.
 
         Each connection is reset on both nodes, because a cut link may keep the RST packet from reaching the
@@ -249,7 +251,7 @@ class RealCluster(ABC):
         to_numbered_links(links, self._index)  # raises for an unknown link
         peers: dict[str, set[str]] = {}
         for one, other in links:
-            if self.running(one) and self.running(other):
+            if self.is_process_running(one) and self.is_process_running(other):
                 peers.setdefault(one, set()).add(other)
                 peers.setdefault(other, set()).add(one)
         results = await asyncio.gather(
@@ -280,7 +282,7 @@ class RealCluster(ABC):
         return {self.address(node)}
 
     def _list_ports_exempt_from_reset(self) -> Sequence[int]:
-        """Return the TCP ports, such as SSH's, whose connections `reset` must leave alone.
+        """Return the TCP ports, such as SSH's, whose connections `reset_tcp_connections` must leave alone.
 
         Those connections do not belong to the system under test.
         """
@@ -291,7 +293,9 @@ class RealCluster(ABC):
 
     # --- Clients
 
-    async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
         starting = self._client_hosts.get(at)
         if starting is None or (starting.done() and (starting.exception() or starting.result().has_ended)):
             self._client_hosts[at] = asyncio.create_task(self._start_client_host_at_speed(at))

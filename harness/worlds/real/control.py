@@ -20,7 +20,7 @@ from dataclasses import asdict
 from typing import Any, BinaryIO
 
 from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, Link, SetupError, Shape
-from splitbrain.harness.worlds.fast_loop import stretch
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.links.reset import Connection
 
 _MESSAGE_BYTES_MAX = 1 << 20
@@ -97,7 +97,7 @@ class Channel:
         response: asyncio.Future[tuple[list[int], Any]] = self._loop.create_future()
         self._waiting.append(response)
         try:
-            async with asyncio.timeout(stretch(_ANSWER_TIMEOUT_SECONDS)):
+            async with asyncio.timeout(convert_real_to_loop_seconds(_ANSWER_TIMEOUT_SECONDS)):
                 return await response
         except TimeoutError:
             raise RequestTimeout(
@@ -175,7 +175,7 @@ class NodeHandle:
         )
 
     @property
-    def running(self) -> bool:
+    def is_running(self) -> bool:
         return self._main is not None
 
     async def request(self, message: Mapping[str, Any]) -> None:
@@ -250,7 +250,7 @@ class NodeHandle:
         if self._main is not None:
             ended = self._running[self._main]
             await self.request({"op": "terminate", "id": self._main})
-            await asyncio.wait([ended], timeout=stretch(timeout))
+            await asyncio.wait([ended], timeout=convert_real_to_loop_seconds(timeout))
         await self.request({"op": "kill"})
 
     async def run(
@@ -269,7 +269,7 @@ class NodeHandle:
             finally:
                 os.close(stdout_write)
                 os.close(stderr_write)
-            async with asyncio.timeout(stretch(timeout)):
+            async with asyncio.timeout(convert_real_to_loop_seconds(timeout)):
                 stdout, stderr = await asyncio.gather(*map(_read_to_end, outputs))
                 status = await ended
         except SetupError:

@@ -65,5 +65,5 @@ def _check_destination(event: str, arguments: tuple[Any, ...]) -> None:
     if any(f"{host}.".startswith(prefix) for prefix, count in _guarded.items() if count):
         raise SetupError(
             f"{host} is an address of the cluster's own network, and this process is outside of it: make the "
-            "client with `await cluster.client(...)`, or connect with `cluster.connect`"
+            "client with `await cluster.create_client_in_network(...)`, or connect with `cluster.connect`"
         )

@@ -37,7 +37,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
 
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
-        if self._has_disks and not self.running(node):
+        if self._has_disks and not self.is_process_running(node):
             await self.clear_crash_points(node)
             await self._hosts[node].request({"op": "kill"})  # no process may have a file open
             await self._hosts[node].request({"op": "boot"})
@@ -45,7 +45,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def power_off(self, node: str) -> None:
         if not self._has_disks:
             await super().power_off(node)
-        if self.running(node):
+        if self.is_process_running(node):
             await self.clear_crash_points(node)
             await self._abandon_syscall_fault(node)
             for step in POWER_CUT_STEPS:
@@ -56,7 +56,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     ) -> None:
         if not self._has_disks or record != "any":
             await super().set_crash_point(node, step, record, sprung)
-        if not self.running(node):
+        if not self.is_process_running(node):
             raise InjectionError(f"{node} is not running")
         self._traps[node] = sprung or (lambda: None)
         await self._hosts[node].request({"op": "trap", "step": step})
@@ -80,14 +80,14 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         if sprung is not None and record.expected:
             sprung()
 
-    async def has_written(self, node: str) -> bool:
+    async def has_written_to_disk(self, node: str) -> bool:
         if not self._has_disks:
-            return await super().has_written(node)
+            return await super().has_written_to_disk(node)
         return bool(await self._hosts[node].send_request_for_result({"op": "written"}))
 
-    async def set_disk(self, node: str, condition: DiskCondition) -> None:
+    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
         if not self._has_disks:
-            await super().set_disk(node, condition)
+            await super().set_disk_condition(node, condition)
         await self._hosts[node].request({"op": "disk", "condition": condition})
 
     async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
@@ -105,12 +105,12 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def _corrupt_files(self, node: str, kind: str, files: Sequence[str]) -> str | None:
         cluster = cast(Cluster, self)
         program = self._build_python_command(node, inspect.getsource(corruption))
-        done = await cluster.run(node, [*program, kind, f"{cluster.home(node)}/data", *files])
+        done = await cluster.run(node, [*program, kind, f"{cluster.get_home_directory(node)}/data", *files])
         return done.check().stdout.decode() or None
 
     def _build_python_command(self, node: str, code: str) -> Sequence[str]:
         """Return the command that runs `code` on the node. The code may import only the standard library."""
-        return [*self.python(node), "-S", "-c", code]
+        return [*self.get_python_command(node), "-S", "-c", code]
 
     async def wipe(self, node: str) -> None:
         await self._unmount_disk(node)

@@ -60,8 +60,8 @@ class Sim(metaclass=KeepsOldNames):
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
         """Run `main` on a new simulated loop, inside the sandbox.
 
-        Raises `loop.Deadlock`, `loop.Livelock`, `loop.NotSimulated`, `watchdog.Endless`, or what `main`
-        raises.
+        Raises `loop.Deadlock`, `loop.Livelock`, `loop.NotSimulated`, `watchdog.EndlessCallback`, or what
+        `main` raises.
         """
         loop = self.loop = SimulatedLoop()
         with sandbox.isolate_processes(loop), route_output(loop), detect_endless_callbacks(loop):

@@ -58,7 +58,7 @@ class Clock:
     def set_skew(self, skew: Skew) -> None:
         """Replace the clock's current skew with `skew`."""
         self.set_rate(skew.rate)
-        self.wall_offset_ns = skew.offset_ns_at(0)
+        self.wall_offset_ns = skew.compute_offset_ns(0)
         self._skew = skew if skew.drift or skew.strobe else None
         self._skewed_ns = self._loop.now_ns
 
@@ -71,7 +71,7 @@ class Clock:
     def wall_ns(self) -> int:
         off_ns = self.wall_offset_ns
         if self._skew is not None:
-            off_ns = self._skew.offset_ns_at(self._loop.now_ns - self._skewed_ns)
+            off_ns = self._skew.compute_offset_ns(self._loop.now_ns - self._skewed_ns)
         return EPOCH_NS + self._loop.now_ns + off_ns
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:

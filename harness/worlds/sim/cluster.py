@@ -6,8 +6,8 @@ Rules
 2. `kill` ends the process, and the host's kernel closes its sockets. `power_off` stops the whole host.
 3. A process's log output, stamped with the node's own clock, goes to the node's log. So does the exception
    that ends it.
-4. After every callback of a process, the program's `Watch` checks its invariants. A violation freezes all
-   processes. So does an operation that was recorded as `fail` but took effect (`ledger`).
+4. After every callback of a process, the program's `InvariantChecker` checks its invariants. A violation
+   freezes all processes. So does an operation that was recorded as `fail` but took effect (`ledger`).
 """
 
 from __future__ import annotations
@@ -50,8 +50,14 @@ from splitbrain.harness.worlds.sim.ledger import WriteReporter, WriteTracker
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.output import LogFile, LogWriter
-from splitbrain.harness.worlds.sim.process import ExceptionContext, Process, harness_context
-from splitbrain.harness.worlds.sim.programs import Ports, Program, StepRecorder, Watch, load_program
+from splitbrain.harness.worlds.sim.process import ExceptionContext, Process, make_harness_context
+from splitbrain.harness.worlds.sim.programs import (
+    InvariantChecker,
+    Ports,
+    Program,
+    StepRecorder,
+    load_program,
+)
 from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
@@ -78,7 +84,7 @@ class _Node:
         self.clock = clock
         self.directory = directory
         self.process: Process | None = None
-        self.watch: Watch | None = None
+        self.watch: InvariantChecker | None = None
         self.ended = asyncio.Event()
         self.log: LogFile | None = None
         self.traps: list[_CrashPoint] = []
@@ -116,7 +122,7 @@ class SimCluster(metaclass=KeepsOldNames):
         self._nodes: dict[str, _Node] = {}
         self._exit_callbacks: list[Callable[[Exit], None]] = []
         self._violation_callbacks: list[Callable[[str], None]] = []
-        self.watches: dict[type, Watch] = {}
+        self.watches: dict[type, InvariantChecker] = {}
         """The watch of each program type that has run."""
         self._processes = 0
         self._closed = False
@@ -136,10 +142,10 @@ class SimCluster(metaclass=KeepsOldNames):
     def address(self, node: str) -> str:
         return self._nodes[node].host.address
 
-    def python(self, node: str) -> Sequence[str]:
+    def get_python_command(self, node: str) -> Sequence[str]:
         return [sys.executable]
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         return str(self._ensure_home_directory(node))
 
     def _ensure_home_directory(self, node: str) -> Path:
@@ -156,10 +162,10 @@ class SimCluster(metaclass=KeepsOldNames):
     async def read(self, node: str, name: str) -> bytes:
         return (self._ensure_home_directory(node) / name).read_bytes()
 
-    def log(self, node: str) -> Path:
+    def get_log_path(self, node: str) -> Path:
         return self._ensure_home_directory(node) / "log"
 
-    def running(self, node: str) -> bool:
+    def is_process_running(self, node: str) -> bool:
         return self._nodes[node].process is not None
 
     def on_exit(self, callback: Callable[[Exit], None]) -> None:
@@ -225,10 +231,10 @@ class SimCluster(metaclass=KeepsOldNames):
         at.host.up, at.ended, at.watch = True, asyncio.Event(), None
         node = at.host.name
         process = Process(node, self._processes)
-        at.log = LogFile(self.log(node), self._loop)
+        at.log = LogFile(self.get_log_path(node), self._loop)
         process.argv = list(argv[2:] if argv[1] == "-m" else argv[1:])
         process.environ = {**os.environ, **env}
-        process.home = self.home(node)
+        process.home = self.get_home_directory(node)
         process.random = random.Random(f"{self._seed}/{node}/{at.lives}")
         process.wall_ns, process.monotonic_ns = at.clock.wall_ns, at.clock.monotonic_ns
         process.log = at.log.write
@@ -305,7 +311,7 @@ class SimCluster(metaclass=KeepsOldNames):
         at.process = None
         self._loop.kill(process)
         with self._loop.run_as_harness():
-            harness_context().run(self._clean_up_process, at, process, Exit(node, status, expected))
+            make_harness_context().run(self._clean_up_process, at, process, Exit(node, status, expected))
 
     def _clean_up_process(self, at: _Node, process: Process, record: Exit) -> None:
         if at.host.up:
@@ -339,8 +345,8 @@ class SimCluster(metaclass=KeepsOldNames):
     async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
         raise make_unsupported_error(self, *RESOURCE_CAPABILITIES)
 
-    async def reset(self, links: Iterable[Link]) -> int:
-        return self._network.reset(self._check_links(set(links)))
+    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
+        return self._network.reset_connections(self._check_links(set(links)))
 
     def _check_links(self, links: Collection[Link]) -> Collection[Link]:
         """Return `links` after checking that they all exist. Raises InjectionError."""
@@ -358,12 +364,12 @@ class SimCluster(metaclass=KeepsOldNames):
     async def swap_disks_of_nodes(self, node: str, other: str) -> None:
         self._nodes[node].disk.swap_contents_with(self._nodes[other].disk)
 
-    async def set_disk(self, node: str, condition: DiskCondition) -> None:
+    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
         if condition == "stalled":
             raise make_unsupported_error(self, "stalled disk")
         self._nodes[node].disk.condition = condition
 
-    async def has_written(self, node: str) -> bool:
+    async def has_written_to_disk(self, node: str) -> bool:
         return True  # a simulated process has no other disk
 
     async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
@@ -420,7 +426,7 @@ class SimCluster(metaclass=KeepsOldNames):
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
             # The process reacts to the sync within this callback, so the next one runs after its sends.
             with self._loop.run_as_harness():
-                harness_context().run(
+                make_harness_context().run(
                     self._loop.call_soon, self._trigger_crash_points_after_send, at, reached
                 )
 
@@ -433,7 +439,7 @@ class SimCluster(metaclass=KeepsOldNames):
         for _, _, sprung in traps:
             if sprung is not None:
                 with self._loop.run_as_harness():
-                    harness_context().run(sprung)
+                    make_harness_context().run(sprung)
 
     def _clear_crash_points(self, at: _Node) -> None:
         at.traps.clear()
@@ -452,7 +458,9 @@ class SimCluster(metaclass=KeepsOldNames):
     async def read_clock(self, node: str) -> float | None:
         raise InjectionError("the sim world does not read clocks: they have exactly the skew that was set")
 
-    async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
         raise SetupError(f"the sim world cannot {CAPABILITIES['clients']}: connect with `cluster.connect`")
 
     def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:
@@ -468,7 +476,7 @@ class SimCluster(metaclass=KeepsOldNames):
 
     # --- Invariant checks and error reports
 
-    def _get_invariant_checker(self, program: Any) -> Watch | None:
+    def _get_invariant_checker(self, program: Any) -> InvariantChecker | None:
         """Return the program's invariant checker, or None if it has none.
 
         All programs of the same class share one checker, which is created on first use.
@@ -479,15 +487,15 @@ class SimCluster(metaclass=KeepsOldNames):
         kind = type(program)
         if kind not in self.watches:
             watch = self.watches[kind] = make()
-            accept_old_names(watch, Watch)
+            accept_old_names(watch, InvariantChecker)
             if self._tells and isinstance(watch, StepRecorder):
                 watch.start_trace(self._loop.time)
             if isinstance(watch, WriteReporter):
                 watch.report_to(WriteTracker(self._report_violation_soon))
         return self.watches[kind]
 
-    def _make_invariant_callback(self, node: str, watch: Watch) -> Callable[[], None]:
-        observe = watch.observe
+    def _make_invariant_callback(self, node: str, watch: InvariantChecker) -> Callable[[], None]:
+        observe = watch.check_invariants_after_step
 
         def check_invariants() -> None:
             try:
@@ -503,7 +511,7 @@ class SimCluster(metaclass=KeepsOldNames):
         The report must run as harness code, and the current callback may belong to a simulated process.
         """
         with self._loop.run_as_harness():
-            self._loop.call_soon(self._report_violation, what, context=harness_context())
+            self._loop.call_soon(self._report_violation, what, context=make_harness_context())
 
     def _report_violation(self, what: str) -> None:
         if self.violation is not None:

@@ -69,7 +69,7 @@ class EventFaultDecider:
         stream = self._streams.get(place)
         if stream is None:
             stream = self._streams[place] = RandomStream(self.seed, place)
-        chance = stream.uniform(number)
+        chance = stream.draw_uniform(number)
         delay_ns_max = int(shape.delay_ms_max * MILLISECOND)
         if chance < shape.lost:
             return EventFault("lost")

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from splitbrain.harness.worlds.sim.process import NotSimulated, current_process
+from splitbrain.harness.worlds.sim.process import NotSimulated, get_current_process
 
 if TYPE_CHECKING:
     from splitbrain.harness.worlds.sim.network import Listener, ProcessNetwork
@@ -90,7 +90,7 @@ class EndpointsLoopBase(asyncio.BaseEventLoop):
 
         Raises NotSimulated if the caller is the harness, or if one of the `options` is not supported.
         """
-        process = current_process()
+        process = get_current_process()
         if process is None or process.network is None:
             raise self.refuse_unsimulated_call(call, "Cluster.connect, from outside of the processes")
         for name, value in options.items():

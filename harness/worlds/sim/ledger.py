@@ -1,7 +1,8 @@
 """The check that an operation recorded as `fail` was applied nowhere.
 
-A program's `Watch` reports each change that is requested of a process, and each effect that a change has. A
-change is any hashable value that stays the same on its way through the cluster, such as a log entry's bytes.
+A program's `InvariantChecker` reports each change that is requested of a process, and each effect that a
+change has. A change is any hashable value that stays the same on its way through the cluster, such as a log
+entry's bytes.
 
 Rules
 -----
@@ -33,7 +34,7 @@ INVARIANT = "Failed Operations Have No Effect"
 
 @runtime_checkable
 class WriteReporter(Protocol):
-    """An invariant checker (`Watch`) that can also report requested and applied writes to a
+    """An `InvariantChecker` that can also report requested and applied writes to a
     `WriteTracker`."""
 
     def report_to(self, ledger: WriteTracker) -> None:

@@ -49,8 +49,8 @@ from splitbrain.harness.worlds.sim.process import (
     ExceptionContext,
     ExceptionHandler,
     Process,
-    current_process,
-    harness_context,
+    get_current_process,
+    make_harness_context,
 )
 from splitbrain.harness.worlds.sim.process import NotSimulated as NotSimulated
 from splitbrain.harness.worlds.sim.process import ProcessExited as ProcessExited
@@ -114,9 +114,9 @@ class Task(asyncio.Task[_Result]):
     """An asyncio task that records which simulated process owns it. Its hash is the same in every replay."""
 
     def __init__(self, coro: Any, *, loop: SimulatedLoop, name: str | None = None, **options: Any) -> None:
-        self.number = loop.next_sequence_number()
+        self.number = loop.allocate_sequence_number()
         context = options.get("context")
-        self.process = current_process() if context is None else context.get(CURRENT)
+        self.process = get_current_process() if context is None else context.get(CURRENT)
         # asyncio's default name counts all tasks of the interpreter, so it would differ between runs.
         super().__init__(coro, loop=loop, name=name or f"task {self.number}", **options)
 
@@ -136,7 +136,7 @@ class Future(asyncio.Future[_Result]):
         if not self._number:
             loop = self.get_loop()
             assert isinstance(loop, SimulatedLoop)
-            self._number = loop.next_sequence_number()
+            self._number = loop.allocate_sequence_number()
         return self._number
 
 
@@ -271,7 +271,7 @@ class SimulatedLoop(EndpointsLoopBase):
         timers, which become ready.
         """
         if self._when_idle:
-            self.call_soon(self._when_idle.popleft(), context=harness_context())
+            self.call_soon(self._when_idle.popleft(), context=make_harness_context())
             return
         queue, pop = self._queue, heapq.heappop
         while queue:
@@ -352,14 +352,14 @@ class SimulatedLoop(EndpointsLoopBase):
             self.running = before
 
     def set_exception_handler(self, handler: ExceptionHandler | None) -> None:
-        process = current_process()
+        process = get_current_process()
         if process is None:
             super().set_exception_handler(handler)
         else:
             process.exception_handler = handler
 
     def get_exception_handler(self) -> ExceptionHandler | None:
-        process = current_process()
+        process = get_current_process()
         return super().get_exception_handler() if process is None else process.exception_handler
 
     def default_exception_handler(self, context: ExceptionContext) -> None:
@@ -501,7 +501,7 @@ class SimulatedLoop(EndpointsLoopBase):
             self._dead.append(task)
         return task
 
-    def next_sequence_number(self) -> int:
+    def allocate_sequence_number(self) -> int:
         """Return a sequence number that is unique in this simulation."""
         self._numbers += 1
         return self._numbers
@@ -533,7 +533,7 @@ class SimulatedLoop(EndpointsLoopBase):
         if self.running is not None and not self.running.alive:
             self._dead.append(generator)
         elif not self.is_closed():
-            context = harness_context() if self.running is None else self.running.context.copy()
+            context = make_harness_context() if self.running is None else self.running.context.copy()
             self.call_soon(self._close_generator, generator, context=context)
 
     def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
@@ -567,19 +567,19 @@ class SimulatedLoop(EndpointsLoopBase):
         If the caller is a simulated process, the handler receives simulated signals, such as the one that
         `Cluster.stop` sends. If the caller is the harness, it receives real signals.
         """
-        process = current_process()
+        process = get_current_process()
         if process is not None:
             context = contextvars.copy_context()
             process.signals[sig] = partial(self.call_soon, callback, *args, context=context)
             return
 
         def handle_signal(number: int, frame: Any) -> None:
-            self.call_soon(callback, *args, context=harness_context())
+            self.call_soon(callback, *args, context=make_harness_context())
 
         self._harness_signals[sig] = signal.signal(sig, handle_signal)
 
     def remove_signal_handler(self, sig: int) -> bool:
-        process = current_process()
+        process = get_current_process()
         if process is not None:
             return process.signals.pop(sig, None) is not None
         if sig not in self._harness_signals:

@@ -27,7 +27,7 @@ from splitbrain.harness.worlds.sim.departures import EventFaultDecider
 from splitbrain.harness.worlds.sim.endpoints import make_no_route_error, make_unknown_host_error
 from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, OneWayLink
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
-from splitbrain.harness.worlds.sim.process import Process, current_process, harness_context
+from splitbrain.harness.worlds.sim.process import Process, get_current_process, make_harness_context
 from splitbrain.harness.worlds.sim.randomness import RandomStream
 from splitbrain.harness.worlds.sim.streams import ConnectionEnd
 
@@ -138,7 +138,7 @@ class Network:
         shape = self._shapes.get(link, ORDINARY) if wire is None else wire.shape
         return int(count * (1 - shape.lost)) if passes else 0
 
-    def reset(self, links: Collection[Link]) -> int:
+    def reset_connections(self, links: Collection[Link]) -> int:
         """Reset the connections between the given pairs of hosts, and return their number."""
         pairs = {frozenset(link) for link in links}
         ends = [
@@ -215,7 +215,7 @@ class Network:
                 errno.ECONNREFUSED, _format_error("connect to", address, errno.ECONNREFUSED)
             )
         local = LOCAL_ADDRESS if address[0] == LOCAL_ADDRESS else source.address
-        ours = ConnectionEnd(self, wire, (local, source.allocate_port()), current_process())
+        ours = ConnectionEnd(self, wire, (local, source.allocate_port()), get_current_process())
         theirs = ConnectionEnd(self, wire.back, address, listener.process)
         ours.peer, theirs.peer = theirs, ours
         listener.accept(theirs)
@@ -418,5 +418,5 @@ def _format_error(what: str, address: Address, number: int) -> str:
     return f"{what} {address[0]}:{address[1]}: {os.strerror(number)}"
 
 
-_KERNEL = harness_context()
+_KERNEL = make_harness_context()
 """The context of network events. It belongs to no process, so pauses do not delay them."""

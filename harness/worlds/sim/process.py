@@ -96,12 +96,12 @@ CURRENT: contextvars.ContextVar[Process | None] = contextvars.ContextVar("proces
 """The process that the current context belongs to, or None for the harness."""
 
 
-def current_process() -> Process | None:
+def get_current_process() -> Process | None:
     """Return the process that the current context belongs to, or None for the harness."""
     return CURRENT.get()
 
 
-def harness_context() -> contextvars.Context:
+def make_harness_context() -> contextvars.Context:
     """Return a new context that belongs to no process."""
     return contextvars.Context()
 

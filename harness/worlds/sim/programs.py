@@ -23,10 +23,11 @@ process's own during the call), and returns a `Program`. Awaiting that with the 
 returns its exit code. `program` is called outside the process, so it may read files. The `Program` may also
 have a method
 
-    def watch() -> Watch: ...
+    def watch() -> InvariantChecker: ...
 
-which is called once for all programs of that type in a cluster. The `Watch` checks invariants after every
-step of their processes. If it is a `ledger.WriteReporter`, failed operations are also checked for effects.
+which is called once for all programs of that type in a cluster. The `InvariantChecker` checks invariants
+after every step of their processes. If it is a `ledger.WriteReporter`, failed operations are also checked for
+effects.
 
 `ports` has the attributes of `Ports`. The program uses asyncio for everything else.
 
@@ -55,7 +56,7 @@ from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
 from splitbrain.harness.worlds.sim.network import ProcessNetwork
-from splitbrain.harness.worlds.sim.process import Process, current_process
+from splitbrain.harness.worlds.sim.process import Process, get_current_process
 from splitbrain.harness.worlds.sim.sandbox import AsyncioRunCalled
 
 NOTHING_RUN_EXIT_CODE = 64
@@ -86,7 +87,7 @@ class Program(Protocol):
         ...
 
 
-class Watch(Protocol, metaclass=KeepsOldNames):
+class InvariantChecker(Protocol, metaclass=KeepsOldNames):
     """An invariant checker that inspects a cluster's processes after every step, and raises on a
     violation."""
 
@@ -98,7 +99,7 @@ class Watch(Protocol, metaclass=KeepsOldNames):
         """Forget the node's process. Called after it has exited, for whatever reason."""
         ...
 
-    def observe(self, node: str) -> None:
+    def check_invariants_after_step(self, node: str) -> None:
         """Check the invariants after a callback of the node's process. Raise an exception if one is
         violated."""
         ...
@@ -114,7 +115,8 @@ class Watch(Protocol, metaclass=KeepsOldNames):
 
 @runtime_checkable
 class StepRecorder(Protocol):
-    """An invariant checker (`Watch`) that can also record a trace of the processes' protocol steps."""
+    """An invariant checker (`InvariantChecker`) that can also record a trace of the processes' protocol
+    steps."""
 
     def start_trace(self, now: Callable[[], float]) -> None:
         """Start recording steps. `now` returns the time in seconds."""
@@ -125,7 +127,7 @@ class StepRecorder(Protocol):
         ...
 
 
-class Script:
+class ScriptProgram:
     """A `Program` that runs an unmodified script which calls `asyncio.run`."""
 
     def __init__(self, code: CodeType, package: str | None) -> None:
@@ -133,7 +135,7 @@ class Script:
         self._package = package
 
     async def __call__(self, ports: Ports) -> int:
-        process = current_process()
+        process = get_current_process()
         assert process is not None
         main = self._execute_until_asyncio_run(process)
         if main is None:
@@ -208,7 +210,7 @@ def load_program(argv: Sequence[str]) -> Callable[[], Program]:
             raise SetupError(f"{path}: {describe_exception(error)}") from error
         if make is not None:
             return partial(make, list(arguments))
-    return partial(Script, code, package)
+    return partial(ScriptProgram, code, package)
 
 
 def _find_module(name: str) -> tuple[str, Path]:
@@ -267,3 +269,7 @@ def _add_script_directory_to_path(path: Path) -> Iterator[None]:
         yield
     finally:
         sys.path.remove(directory)
+
+
+# The names of earlier releases.
+Watch = InvariantChecker

@@ -34,7 +34,7 @@ class RandomStream:
         x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & _MASK
         return x ^ (x >> 31)
 
-    def uniform(self, position: int, draw: int = 0) -> float:
+    def draw_uniform(self, position: int, draw: int = 0) -> float:
         """Return the random float in [0, 1) at `position` of the sequence.
 
         `draw` (0 to 7) selects one of the position's independent values.

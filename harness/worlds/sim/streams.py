@@ -33,7 +33,7 @@ from splitbrain.harness.worlds import ORDINARY
 from splitbrain.harness.worlds.attempts import ATTEMPT, get_unfinished_attempt
 from splitbrain.harness.worlds.sim.hosts import OneWayLink
 from splitbrain.harness.worlds.sim.loop import Callback
-from splitbrain.harness.worlds.sim.process import Process, harness_context
+from splitbrain.harness.worlds.sim.process import Process, make_harness_context
 
 if TYPE_CHECKING:
     from splitbrain.harness.worlds.sim.network import Network
@@ -484,5 +484,5 @@ class ConnectionEnd(asyncio.Transport):
                 self._loop.call_soon(self._protocol.connection_lost, why, context=self.context)
 
 
-_KERNEL = harness_context()
+_KERNEL = make_harness_context()
 """The context of TCP events. It belongs to no process, so pauses do not delay them."""

@@ -3,8 +3,8 @@
 Rules
 -----
 1. A process that spends between one and two times `ENDLESS_SECONDS` of CPU time in one callback raises
-   `Endless`, which names the process and the location. The time of other programs and of the harness does not
-   count.
+   `EndlessCallback`, which names the process and the location. The time of other programs and of the harness
+   does not count.
 2. The watchdog interrupts Python code only, not a loop in C code.
 3. It needs an interval timer and the main thread, and does not replace a timer that other code has set.
    Without it, an endless callback hangs the simulation.
@@ -26,7 +26,7 @@ ENDLESS_SECONDS = 30.0
 """The CPU time after which a callback counts as endless."""
 
 
-class Endless(WorldError):
+class EndlessCallback(WorldError):
     """An error raised when a process's callback does not return. The message gives the location."""
 
 
@@ -34,9 +34,9 @@ class Endless(WorldError):
 def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
     """Watch for infinite loops in simulated processes during the block.
 
-    The simulation fails with `Endless` once a callback has used between one and two times `ENDLESS_SECONDS`
-    of CPU time. Nothing is watched outside the main thread, without `setitimer`, or if SIGVTALRM has a
-    handler already.
+    The simulation fails with `EndlessCallback` once a callback has used between one and two times
+    `ENDLESS_SECONDS` of CPU time. Nothing is watched outside the main thread, without `setitimer`, or if
+    SIGVTALRM has a handler already.
     """
     if (
         not hasattr(signal, "setitimer")
@@ -52,7 +52,7 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
         process = loop.running
         if process is not None and loop.callbacks == seen:
             loop.fail(
-                Endless(
+                EndlessCallback(
                     f"{process.name} has computed for {ENDLESS_SECONDS:g} s without returning from a "
                     f"callback at {loop.time():.9f} s: it is at {find_caller(frame)}"
                 )
@@ -68,3 +68,7 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
+
+
+# The names of earlier releases.
+Endless = EndlessCallback

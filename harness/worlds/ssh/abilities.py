@@ -16,7 +16,7 @@ class HostLimitations(NamedTuple):
     """The reasons why a host does not support each kind of fault."""
 
     links: list[str]
-    """Why each shaping mechanism is unavailable (see `shaping.why_unavailable`)."""
+    """Why each shaping mechanism is unavailable (see `shaping.explain_why_unavailable`)."""
     clocks: str | None
     """Why clock faults are unavailable, or None."""
     disks: str | None
@@ -35,14 +35,14 @@ def find_limitations(own_clock_: bool) -> HostLimitations:
     If `own_clock_` is true, test whether the system clock can be set. Otherwise test whether the clocks of
     single processes can be skewed.
     """
-    clocks = own_clock.why_unavailable() if own_clock_ else vdso.why_unavailable()
+    clocks = own_clock.explain_why_unavailable() if own_clock_ else vdso.explain_why_unavailable()
     return HostLimitations(
-        list(shaping.why_unavailable()),
+        list(shaping.explain_why_unavailable()),
         clocks,
-        fuse.why_unavailable(),
-        reset.why_unavailable(),
+        fuse.explain_why_unavailable(),
+        reset.explain_why_unavailable(),
         shaping.explain_why_messages_cannot_be_held(),
-        syscalls.why_unavailable(),
+        syscalls.explain_why_unavailable(),
     )
 
 

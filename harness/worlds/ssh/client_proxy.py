@@ -20,7 +20,7 @@ from splitbrain.harness.worlds.ssh.program import RemoteProgram
 _CHUNK_BYTES = 1 << 16
 
 
-def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> socket.socket:
+def open_relay_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> socket.socket:
     """Return a local socket that is relayed to `program`, the remote process in which clients run.
 
     `kind` describes the host's platform, so that matching Python packages can be uploaded. The clients'

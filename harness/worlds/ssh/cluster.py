@@ -50,7 +50,7 @@ from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload, watchdog
 from splitbrain.harness.worlds.ssh import client_proxy as ssh_client_proxy
 from splitbrain.harness.worlds.ssh.abilities import HostLimitations
-from splitbrain.harness.worlds.ssh.connection import ConnectionLost, SshConnection, as_socket, close
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, SshConnection, close, open_relay_socket
 from splitbrain.harness.worlds.ssh.line import RunEnded, WatchdogStream
 from splitbrain.harness.worlds.ssh.program import LaunchPlan, RemoteProgram
 
@@ -350,7 +350,12 @@ class SshCluster(DiskFaultCluster):
                 reported = host
                 self._record_host_for_cleanup(remote)
                 ports = sorted({host["port"], *(one.host.port for one in self._remotes.values())})
-                order = {"run": self.run_name, "again": again, "home": self.home(node), "ports": ports}
+                order = {
+                    "run": self.run_name,
+                    "again": again,
+                    "home": self.get_home_directory(node),
+                    "ports": ports,
+                }
                 order |= {
                     "gone": watchdog.GONE_SECONDS,
                     "disk": self._disks,
@@ -499,19 +504,19 @@ class SshCluster(DiskFaultCluster):
     def address(self, node: str) -> str:
         return self._addresses[node]
 
-    def home(self, node: str) -> str:
+    def get_home_directory(self, node: str) -> str:
         self._index[node]
         return f"{watchdog.HOMES}/{node}"
 
     async def write(self, node: str, name: str, data: bytes) -> None:
-        path = f"{self.home(node)}/{name}"
+        path = f"{self.get_home_directory(node)}/{name}"
         for start in range(0, len(data) or 1, _PIECE_BYTES):
             piece = base64.b64encode(data[start : start + _PIECE_BYTES]).decode()
             request = {"op": "write", "path": path, "data": piece, "more": start > 0}
             await self._hosts[node].request(request)
 
     async def read(self, node: str, name: str) -> bytes:
-        path = f"{self.home(node)}/{name}"
+        path = f"{self.get_home_directory(node)}/{name}"
         done = await self.run(node, ["cat", path])
         if done.returncode:
             raise FileNotFoundError(path)
@@ -519,10 +524,10 @@ class SshCluster(DiskFaultCluster):
 
     # --- Processes
 
-    def enter(self, node: str) -> str:
+    def build_shell_command(self, node: str) -> str:
         return f"{shlex.join(self._remotes[node].host.build_ssh_command('-t'))} sh"
 
-    def python(self, node: str) -> Sequence[str]:
+    def get_python_command(self, node: str) -> Sequence[str]:
         path = "PYTHONPATH=" + ":".join(folder.path for folder in self._machines[node].agent_directories)
         return ["env", path, self._remotes[node].host.python]
 
@@ -549,7 +554,7 @@ class SshCluster(DiskFaultCluster):
 
         They are uploaded only once per node.
         """
-        if list(argv[:2]) != list(self.python(node)[:2]):
+        if list(argv[:2]) != list(self.get_python_command(node)[:2]):
             return
         uploading = self._agents.get(node)
         if uploading is None or (uploading.done() and (uploading.cancelled() or uploading.exception())):
@@ -657,7 +662,7 @@ class SshCluster(DiskFaultCluster):
             raise
 
     def _open_tunnel(self, node: str, port: int) -> socket.socket:
-        return as_socket(self._remotes[node].open_forwarded_connection(self.address(node), port))
+        return open_relay_socket(self._remotes[node].open_forwarded_connection(self.address(node), port))
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
         log = self._directory / "clients.log"
@@ -690,4 +695,4 @@ class SshCluster(DiskFaultCluster):
         visit = program.retry_on_connection_loss(
             remote, lambda: program.start(remote, lambda host: order, self._tell)
         )
-        return ssh_client_proxy.as_socket(visit, kind, self._directory / "clients.log")
+        return ssh_client_proxy.open_relay_socket(visit, kind, self._directory / "clients.log")

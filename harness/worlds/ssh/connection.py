@@ -247,7 +247,7 @@ def close(channel: Any) -> None:
         channel.close()
 
 
-def as_socket(channel: Any) -> socket.socket:
+def open_relay_socket(channel: Any) -> socket.socket:
     """Return a local socket that is connected to an SSH channel.
 
     Two background threads copy the data between them.

@@ -39,19 +39,19 @@ def read_text(path: Path) -> str:
     return text.replace("\ufeff", "").replace("\r\n", "\n").replace("\r", "\n")
 
 
-def check_host_count(count: int, where: str) -> None:
+def check_host_count(count: int, location: str) -> None:
     """Check that `count` does not exceed the limit on the number of nodes. Raises SetupError if it does."""
     if count > limits.NODES.value:
         raise SetupError(
-            f"{where}: more hosts than the limit of {limits.NODES.value:,}: list only those of the test, or "
-            "raise it with --limit=nodes=VALUE"
+            f"{location}: more hosts than the limit of {limits.NODES.value:,}: list only those of the test, "
+            "or raise it with --limit=nodes=VALUE"
         )
 
 
-def check_line_length(line: str, where: str) -> None:
+def check_line_length(line: str, location: str) -> None:
     """Check that a line of a hosts file does not exceed the maximum length. Raises SetupError if it does."""
     if len(line) > LINE_LENGTH_MAX:
-        raise SetupError(f"{where}: the line is longer than the limit of {LINE_LENGTH_MAX:,} characters")
+        raise SetupError(f"{location}: the line is longer than the limit of {LINE_LENGTH_MAX:,} characters")
 
 
 def quote(value: object) -> str:

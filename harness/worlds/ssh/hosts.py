@@ -81,8 +81,8 @@ def load(value: str, *, may_query_dns: bool = True) -> HostList:
 class _HostsOptionParser:
     """The parser of one `--hosts` value, which turns it into a list of hosts."""
 
-    def __init__(self, where: str, resolver: openssh.SshHostResolver, notes: list[str]) -> None:
-        self._where = where
+    def __init__(self, location: str, resolver: openssh.SshHostResolver, notes: list[str]) -> None:
+        self._where = location
         self._resolver = resolver
         self._notes = notes
 

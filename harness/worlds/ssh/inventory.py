@@ -64,33 +64,33 @@ class Inventory:
         """Create the group if it does not exist yet, and return it."""
         return self.groups.setdefault(name, HostGroup())
 
-    def add_hosts(self, pattern: str, group: str, where: str) -> Iterator[HostEntry]:
+    def add_hosts(self, pattern: str, group: str, location: str) -> Iterator[HostEntry]:
         """Add the hosts that `pattern` names to `group`, and yield their entries.
 
         The pattern has the form `[user@]name[:port]`, and the name may contain ranges such as `db[1:3]`.
         Raises SetupError if it is invalid.
         """
-        for word in expand_ranges(pattern, where):
-            user, name, port = split_destination(word, where)
+        for word in expand_ranges(pattern, location):
+            user, name, port = split_destination(word, location)
             if name not in self.hosts:
-                self.hosts[name] = HostEntry(where, user, port)
-                check_host_count(len(self.hosts), where)
+                self.hosts[name] = HostEntry(location, user, port)
+                check_host_count(len(self.hosts), location)
                 if port is not None:
-                    self.hosts[name].variables["ansible_port"] = Variable(port, where)
+                    self.hosts[name].variables["ansible_port"] = Variable(port, location)
             entry = self.hosts[name]
             if port not in (None, entry.port) or user not in (None, entry.user):
                 raise SetupError(
-                    f"{where}: {quote(name)} is there twice, with different ports or users: give each "
+                    f"{location}: {quote(name)} is there twice, with different ports or users: give each "
                     "machine its own name, and set ansible_host"
                 )
             entry.groups.add(group)
             yield entry
 
-    def sort_groups_by_precedence(self, where: str) -> list[str]:
+    def sort_groups_by_precedence(self, location: str) -> list[str]:
         """Return the group names from lowest to highest precedence of their variables.
 
         As in Ansible, they are sorted by nesting depth, then priority, then name. Raises SetupError, which
-        cites the location `where`, if a group contains itself.
+        cites the location `location`, if a group contains itself.
         """
         depths: dict[str, int] = {}
         parents = {
@@ -100,7 +100,7 @@ class Inventory:
             for name in TopologicalSorter(parents).static_order():
                 depths[name] = max((depths[parent] + 1 for parent in parents[name]), default=0)
         except CycleError as error:
-            raise SetupError(f"{where}: the group {quote(error.args[1][0])} contains itself") from error
+            raise SetupError(f"{location}: the group {quote(error.args[1][0])} contains itself") from error
         return sorted(self.groups, key=lambda name: (depths[name], self._get_group_priority(name), name))
 
     def _get_group_priority(self, group: str) -> int:
@@ -138,13 +138,13 @@ class Inventory:
         return {name: variable for layer in layers for name, variable in layer.items()}
 
 
-def expand_ranges(pattern: str, where: str) -> list[str]:
+def expand_ranges(pattern: str, location: str) -> list[str]:
     """Expand the ranges in a host pattern, such as `db[01:03]`, `db-[a:c]` or `db[0:10:2]`, to host names.
 
     Raises SetupError if a range is invalid or yields too many names.
     """
     if len(pattern) > _PATTERN_LENGTH_MAX:
-        raise SetupError(f"{where}: {quote(pattern)} is too long for a host name")
+        raise SetupError(f"{location}: {quote(pattern)} is too long for a host name")
     names, position = [""], 0
     for found in _RANGE.finditer(pattern):
         first, last, first_letter, last_letter, step = found.groups()
@@ -154,9 +154,9 @@ def expand_ranges(pattern: str, where: str) -> list[str]:
             start, stop = int(first or 0), int(last)
         width = len(first) if first and first.startswith("0") else 1
         if start > stop or int(step or 1) == 0 or (width > 1 and width != len(last)):
-            raise SetupError(f"{where}: {found[0]} is not a range: write [1:5], [01:10], [a:c] or [1:9:2]")
+            raise SetupError(f"{location}: {found[0]} is not a range: write [1:5], [01:10], [a:c] or [1:9:2]")
         numbers = range(start, stop + 1, int(step or 1))[: limits.NODES.value + 1]
-        check_host_count(len(names) * len(numbers), where)
+        check_host_count(len(names) * len(numbers), location)
         values = [string.ascii_letters[n] if first_letter else str(n).zfill(width) for n in numbers]
         names = [name + pattern[position : found.start()] + value for name in names for value in values]
         position = found.end()

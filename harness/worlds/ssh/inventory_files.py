@@ -161,7 +161,7 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
             raise SetupError(f"{where}: the group {quote(name)} is not defined: add a section with its hosts")
 
 
-def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *, is_plain: bool) -> int:
+def _parse_host_line(inventory: Inventory, line: str, group: str, location: str, *, is_plain: bool) -> int:
     """Parse one host line of an INI inventory, add its hosts to `group`, and return their number.
 
     `is_plain` means that the file is a simple list of hosts, without Ansible syntax. In such a file, an
@@ -179,21 +179,21 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *,
             name, equals, value = word.partition("=")
             if not equals:
                 raise SetupError(
-                    f"{where}: expected name=value, found {quote(word)}: write one host per line"
+                    f"{location}: expected name=value, found {quote(word)}: write one host per line"
                 )
             if is_plain and name not in (*OPTIONS, "splitbrain_address"):
                 raise SetupError(
-                    f"{where}: {quote(word)} is none of {'=, '.join(OPTIONS)}=. If it is a variable for "
+                    f"{location}: {quote(word)} is none of {'=, '.join(OPTIONS)}=. If it is a variable for "
                     "Ansible, start the file with the line [all]"
                 )
-            variables[name] = Variable(value if name in OPTIONS else _parse_ini_value(value), where)
+            variables[name] = Variable(value if name in OPTIONS else _parse_ini_value(value), location)
     except ValueError as error:
-        raise SetupError(f"{where}: a quotation is not closed") from error
+        raise SetupError(f"{location}: a quotation is not closed") from error
     if "=" in pattern:
-        raise SetupError(f"{where}: the line starts with a variable: move it to a section [all:vars]")
-    entries = list(inventory.add_hosts(pattern, group, where))
-    if is_plain and any(entry.where != where for entry in entries):
-        raise SetupError(f"{where}: {quote(pattern)[1:-1]} is there twice")
+        raise SetupError(f"{location}: the line starts with a variable: move it to a section [all:vars]")
+    entries = list(inventory.add_hosts(pattern, group, location))
+    if is_plain and any(entry.where != location for entry in entries):
+        raise SetupError(f"{location}: {quote(pattern)[1:-1]} is there twice")
     if not is_plain and (options := [f"{one}=" for one in ("host", "port", "user") if one in variables]):
         inventory.notes.append(
             f"unlike Ansible, splitbrain uses {' and '.join(options)} for SSH if no ansible_ variable is set"
@@ -325,20 +325,20 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
             raise SetupError(f"{where}: it contains itself, or more entries than the limit of {_ITEMS_MAX:,}")
 
 
-def _to_mapping(value: object, where: str) -> dict[object, object]:
+def _to_mapping(value: object, location: str) -> dict[object, object]:
     if value is not None and not isinstance(value, dict):
-        raise SetupError(f"{where}: expected lines of the form `name:`, found {quote(value)}")
+        raise SetupError(f"{location}: expected lines of the form `name:`, found {quote(value)}")
     return value or {}
 
 
-def _parse_group_members(value: object, where: str) -> dict[object, object]:
+def _parse_group_members(value: object, location: str) -> dict[object, object]:
     """Convert the value of a `hosts:` or `children:` key to a mapping by name.
 
     As in Ansible, a bare string is accepted: "db1" becomes `{"db1": None}`.
     """
-    return {value: None} if isinstance(value, str) else _to_mapping(value, where)
+    return {value: None} if isinstance(value, str) else _to_mapping(value, location)
 
 
-def _to_variables(value: object, where: str) -> Variables:
-    items = _to_mapping(value, where).items()
-    return {name: Variable(one, where) for name, one in items if isinstance(name, str)}
+def _to_variables(value: object, location: str) -> Variables:
+    items = _to_mapping(value, location).items()
+    return {name: Variable(one, location) for name, one in items if isinstance(name, str)}

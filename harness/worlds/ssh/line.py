@@ -70,10 +70,10 @@ class WatchdogStream:
         with self._lock:
             if not self._closing:
                 self._closing = True
-                self._stream.end()
+                self._stream.send_end_of_stream()
                 self._flush()
 
-    def end(self) -> None:
+    def close_and_wait(self) -> None:
         """Close the stream, and wait until the watchdog has cleaned up the host."""
         self.close()
         try:

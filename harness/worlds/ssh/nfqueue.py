@@ -168,7 +168,7 @@ class NfqueueShaper:
     def _release_packet(self, held: _HeldPacket) -> None:
         link = _parse_destination(held.content)
         # The gate would repair the checksum of a corrupted packet, which its receiver drops anyway.
-        is_gated = held.wrong is None and self._gates.try_holding(link, held.content, time.monotonic())
+        is_gated = held.wrong is None and self._gates.try_to_hold_frame(link, held.content, time.monotonic())
         if not held.is_duplicate:
             self._send_verdict(held.queue, held.packet, _DROP if is_gated else _ACCEPT, held.wrong)
         elif not is_gated:
@@ -186,7 +186,7 @@ class NfqueueShaper:
             self._kernel.send(_encode_message(_VERDICT, queue, attributes))
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why netfilter queues are unavailable, or None. Call this only in a private network namespace."""
     try:
         chain = iptables.Chain(*_PLACE, [22])

@@ -61,37 +61,37 @@ class SshArguments:
     """The file after `-F`. None for the user's and the system's configuration."""
 
 
-def split_destination(word: str, where: str) -> tuple[str | None, str, str | None]:
+def split_destination(word: str, location: str) -> tuple[str | None, str, str | None]:
     """Split `[user@]name[:port]` into (user, name, port). Raises SetupError if `word` has another form."""
     parts = _DESTINATION.fullmatch(word)
     if parts is None:
-        raise SetupError(f"{where}: {quote(word)} is no host: [user@]name[:port]")
+        raise SetupError(f"{location}: {quote(word)} is no host: [user@]name[:port]")
     return parts["user"], parts["bracketed"] or parts["bare"] or parts["plain"], parts["port"]
 
 
-def parse_destination(word: str, where: str) -> SshArguments:
+def parse_destination(word: str, location: str) -> SshArguments:
     """Parse `[user@]name[:port]` into the arguments of an ssh command. Raises SetupError if it is invalid."""
-    user, name, port = split_destination(word, where)
-    return SshArguments(name, (*make_user_option(user, where), *make_port_option(port, where)))
+    user, name, port = split_destination(word, location)
+    return SshArguments(name, (*make_user_option(user, location), *make_port_option(port, location)))
 
 
-def make_user_option(user: str | None, where: str) -> list[str]:
+def make_user_option(user: str | None, location: str) -> list[str]:
     """Return a list with ssh's `User` option, or an empty list if `user` is None.
 
     Raises SetupError if the user name is invalid.
     """
     if user is not None and (not user or not user.isprintable() or set(user) & set("\"'#")):
-        raise SetupError(f"{where}: {quote(user)} is not a user name")
+        raise SetupError(f"{location}: {quote(user)} is not a user name")
     return [] if user is None else [make_quoted_option("User", user)]
 
 
-def make_port_option(port: str | None, where: str) -> list[str]:
+def make_port_option(port: str | None, location: str) -> list[str]:
     """Return a list with ssh's `Port` option, or an empty list if `port` is None.
 
     Raises SetupError if the port is invalid.
     """
     if port is not None and not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 1 << 16):
-        raise SetupError(f"{where}: port={quote(port)[1:-1]} is no number from 1 to 65535")
+        raise SetupError(f"{location}: port={quote(port)[1:-1]} is no number from 1 to 65535")
     return [] if port is None else [f"Port={int(port)}"]
 
 
@@ -154,51 +154,51 @@ class SshHostResolver(ExitStack):
         """
         self._texts[path] = text
 
-    def resolve(self, name: str, target: SshArguments, where: str, depth: int = 0) -> Host:
+    def resolve(self, name: str, target: SshArguments, location: str, depth: int = 0) -> Host:
         """Return the host that ssh would connect to with the arguments `target`, and give it the name `name`.
 
         `depth` is the nesting level when a jump host is resolved. Raises SetupError, which cites the location
-        `where`, if the settings are invalid.
+        `location`, if the settings are invalid.
         """
         self._hops = self._hops + 1 if depth else 0
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
-            raise JumpHostLoopError(f"{where}: the jump hosts of {quote(name)} form a loop")
-        settings = self._resolve_settings(target, where)
+            raise JumpHostLoopError(f"{location}: the jump hosts of {quote(name)} form a loop")
+        settings = self._resolve_settings(target, location)
         host = _make_host_from_settings(name, target.destination, settings)
         for value in (host.name, host.hostname):
-            _check_host_name(value, where)
-        make_user_option(host.user, where)
+            _check_host_name(value, location)
+        make_user_option(host.user, location)
         if host.command is not None:
             self._record_bastions_of_proxy_command(
-                settings["proxycommand"][0], host, target.config, where, depth
+                settings["proxycommand"][0], host, target.config, location, depth
             )
         elif (hops := settings.get("proxyjump", ["none"])[0]) != "none":
-            host = replace(host, jump=self._resolve_jumps(hops, host, target, where, depth))
+            host = replace(host, jump=self._resolve_jumps(hops, host, target, location, depth))
         return host
 
     def _resolve_jumps(
-        self, hops: str, host: Host, target: SshArguments, where: str, depth: int
+        self, hops: str, host: Host, target: SshArguments, location: str, depth: int
     ) -> Host | None:
         jump = None
         for word in _expand_tokens(hops.partition("#")[0].strip(), host, target.destination).split(","):
-            hop = replace(parse_destination(word, where), config=target.config)
+            hop = replace(parse_destination(word, location), config=target.config)
             if jump is not None:  # ssh reaches a later hop through the earlier one, whatever its own settings
                 hop = replace(hop, options=(*hop.options, "ProxyCommand=none"))
             depth += 1
-            resolved = self._resolve_bastion(hop, where, depth)
+            resolved = self._resolve_bastion(hop, location, depth)
             jump = resolved if jump is None else replace(resolved, jump=jump)
             self.jump_hosts.add(jump)
         return jump
 
-    def _resolve_bastion(self, target: SshArguments, where: str, depth: int) -> Host:
+    def _resolve_bastion(self, target: SshArguments, location: str, depth: int) -> Host:
         if not _is_address(target.destination):  # machines behind forwarded ports share an address
             self.bastions.add((target.destination, None))
-        host = self.resolve(target.destination, target, where, depth)
+        host = self.resolve(target.destination, target, location, depth)
         self.jump_hosts.add(host)
         return host
 
     def _record_bastions_of_proxy_command(
-        self, command: str, host: Host, config: Path | None, where: str, depth: int
+        self, command: str, host: Host, config: Path | None, location: str, depth: int
     ) -> None:
         """Find the machines that the ProxyCommand `command` connects through, and record each as a jump host.
 
@@ -216,14 +216,14 @@ class SshHostResolver(ExitStack):
             for start in starts:
                 options, own_config, rest = parse_arguments(words[start + 1 :])
                 options += parse_arguments(rest[1:])[0]  # ssh accepts options after the destination, too
-                hop = parse_destination(_expand_tokens(rest[0], host, host.name), where)
+                hop = parse_destination(_expand_tokens(rest[0], host, host.name), location)
                 if start and hop.destination in (host.name, host.hostname):
                     continue  # another program's subcommand, as in `tsh proxy ssh %r@%h:%p`
                 # An ssh without -F does not read the file, but its author means the hosts declared there.
                 for file in dict.fromkeys([own_config, config]):
                     if file is None or file in self._texts or os.path.isfile(file):
                         target = SshArguments(hop.destination, (*options, *hop.options), file)
-                        self._resolve_bastion(target, where, depth + 1)
+                        self._resolve_bastion(target, location, depth + 1)
         except (ValueError, IndexError, SetupError):
             starts = []  # not OpenSSH's syntax
         if not starts:  # nc, socat and the like: any word may name the proxy
@@ -234,24 +234,24 @@ class SshHostResolver(ExitStack):
                 elif port and (name, int(port)) != (host.hostname, host.port):
                     self.bastions.add((name, int(port)))
 
-    def _resolve_settings(self, target: SshArguments, where: str) -> Settings:
+    def _resolve_settings(self, target: SshArguments, location: str) -> Settings:
         if target not in self._settings:
-            _check_host_name(target.destination, where)
+            _check_host_name(target.destination, location)
             for option in target.options:
                 if not option.replace("\t", " ").isprintable():
-                    raise SetupError(f"{where}: the ssh option {quote(option)} has a control character")
+                    raise SetupError(f"{location}: the ssh option {quote(option)} has a control character")
             has_ssh = shutil.which("ssh") is not None
             self._settings[target] = (
                 self._resolve_settings_with_ssh_command
                 if has_ssh
                 else self._resolve_settings_from_config_files
-            )(target, where)
+            )(target, location)
         return self._settings[target]
 
-    def _resolve_settings_with_ssh_command(self, target: SshArguments, where: str) -> Settings:
+    def _resolve_settings_with_ssh_command(self, target: SshArguments, location: str) -> Settings:
         copy = self._copy_config(target.config)
         if not self._may_query_dns:
-            target = self._disable_dns_lookups(target, where)
+            target = self._disable_dns_lookups(target, location)
         arguments = [*(["-F", copy] if copy else []), *(f"-o{option}" for option in target.options)]
         cached = self._get_settings_cache(target.config)
         try:
@@ -260,7 +260,7 @@ class SshHostResolver(ExitStack):
             return cached[target]
         except (OSError, subprocess.TimeoutExpired) as error:
             why = error.strerror if isinstance(error, OSError) else f"no result in {_TIMEOUT_SECONDS} s"
-            raise SetupError(f"{where}: ssh -G failed: {why}") from error
+            raise SetupError(f"{location}: ssh -G failed: {why}") from error
         except subprocess.CalledProcessError as error:
             why = error.stderr.strip().split("\n")[0].strip()
             why = why.replace(copy, str(target.config)) if copy else why
@@ -268,9 +268,9 @@ class SshHostResolver(ExitStack):
             why = ascii(why[:300])[1:-1]
             if unknown := re.search(r"Bad configuration option: (\w+)", why):
                 why += f". Correct it, or start the file with the line: IgnoreUnknown {unknown[1]}"
-            raise kind(f"{where}: ssh rejects the settings: {why}") from error
+            raise kind(f"{location}: ssh rejects the settings: {why}") from error
 
-    def _disable_dns_lookups(self, target: SshArguments, where: str) -> SshArguments:
+    def _disable_dns_lookups(self, target: SshArguments, location: str) -> SshArguments:
         """Return `target` with extra options that keep `ssh -G` from querying DNS.
 
         A note for the user is added for each configuration line that is overridden.
@@ -284,7 +284,7 @@ class SshHostResolver(ExitStack):
                     self._lookups[target.config] += [line for line in lines if line.keyword in _NO_LOOKUPS]
         options = {"canonicalizehostname=no"}
         for line in (
-            *ssh_config.parse(Path(where), "\n".join(target.options)),
+            *ssh_config.parse(Path(location), "\n".join(target.options)),
             *self._lookups[target.config],
         ):
             if line.keyword in _NO_LOOKUPS and not {"no", "none", "false"} & set(map(str.lower, line.words)):
@@ -341,14 +341,14 @@ class SshHostResolver(ExitStack):
             self._texts[config] = read_text(config)
         return self._texts[config]
 
-    def _resolve_settings_from_config_files(self, target: SshArguments, where: str) -> Settings:
+    def _resolve_settings_from_config_files(self, target: SshArguments, location: str) -> Settings:
         """Compute the ssh settings for `target` on a machine that lacks the ssh command.
 
         This reads the configuration files directly, and supports only `Host` blocks. A `Match` line raises
         SetupError.
         """
         path = target.config or Path(os.path.expanduser("~/.ssh/config"))
-        lines = ssh_config.parse(Path(where), "\n".join(target.options))
+        lines = ssh_config.parse(Path(location), "\n".join(target.options))
         if target.config is not None or os.path.isfile(path):
             lines += ssh_config.parse(path, self._read_config(path))
         settings: dict[str, list[str]] = {}
@@ -362,7 +362,7 @@ class SshHostResolver(ExitStack):
                 value = line.text if line.keyword == "proxycommand" else " ".join(line.words)
                 settings.setdefault(line.keyword, []).append(value)
         hostname = settings.get("hostname", ["%h"])[0].replace("%h", target.destination)
-        make_port_option(settings.setdefault("port", ["22"])[0], where)
+        make_port_option(settings.setdefault("port", ["22"])[0], location)
         return {"user": [getpass.getuser()], **settings, "hostname": [hostname.lower()]}
 
 
@@ -439,9 +439,9 @@ def _split_shell_words(command: str) -> Iterator[str]:
         yield from _split_shell_words(word) if is_script else [word]
 
 
-def _check_host_name(name: str, where: str) -> None:
+def _check_host_name(name: str, location: str) -> None:
     if not re.fullmatch(r"[\w:][\w.:%+/~=@-]{0,254}", name):
-        raise SetupError(f"{where}: {quote(name)} is not a host name or an address")
+        raise SetupError(f"{location}: {quote(name)} is not a host name or an address")
 
 
 def _is_address(name: str) -> bool:

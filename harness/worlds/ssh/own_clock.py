@@ -20,7 +20,7 @@ _FIRST = {"uts": 0xEFFFFFFE, "pid": 0xEFFFFFFC}
 _CAP_SYS_TIME = 25
 
 
-def why_unavailable() -> str | None:
+def explain_why_unavailable() -> str | None:
     """Return why the host's clock cannot be set, with the remedy, or None if it can."""
     if any(os.stat(f"/proc/self/ns/{kind}").st_ino != number for kind, number in _FIRST.items()):
         return "this is a container, and its clock is that of the machine below it: leave out --clocks"

@@ -85,7 +85,7 @@ class RemoteProgram:
         """Read one line, and decode it as JSON."""
         return json.loads(self._read_line())
 
-    def read_greeting(self) -> Any:
+    def read_host_description(self) -> Any:
         """Read the description of the host that the bootstrap program prints first.
 
         Any output of a login shell before it is skipped.
@@ -160,7 +160,7 @@ def start(
     program = RemoteProgram(remote, timeout)
     try:
         program.write(repr(Path(boot.__file__).read_text()).encode() + b"\n")
-        order = plan(program.read_greeting())
+        order = plan(program.read_host_description())
         names = [directory.name for directory in order.folders]
         program.send_json({"folders": names, "main": order.main, "arguments": order.arguments})
         missing = program.read_json()

@@ -61,7 +61,7 @@ class ResumableStream:
         if self._greeted:
             self._queue_data(data)
 
-    def end(self, why: str = "") -> None:
+    def send_end_of_stream(self, why: str = "") -> None:
         """End the stream in this direction, and tell the peer the reason."""
         self._why = why
         if self._greeted:

@@ -20,8 +20,8 @@ from splitbrain.harness.worlds.shapes import PROTOCOLS, Protocol
 from splitbrain.harness.worlds.ssh import nfqueue
 
 MECHANISMS = 2
-"""The number of shaping mechanisms. A host for which `why_unavailable` returns this many reasons cannot
-shape."""
+"""The number of shaping mechanisms. A host for which `explain_why_unavailable` returns this many reasons
+cannot shape."""
 
 _HANDLE = netem.make_qdisc_handle("splitbrain")
 
@@ -29,21 +29,21 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]
 """The fields of each `worlds.Shape`, with the address list of each receiver that it applies to."""
 
 
-def why_unavailable() -> Sequence[str]:
+def explain_why_unavailable() -> Sequence[str]:
     """Test whether this host can delay and drop packets, and return a reason for each method that fails.
 
     netem is tested first. If it works, the result is empty. Otherwise the fallback, netfilter queues, is
     tested too, so two reasons mean that neither works.
     """
-    return _test_mechanisms(netem.why_unavailable, nfqueue.why_unavailable)
+    return _probe_shaping_mechanisms(netem.explain_why_unavailable, nfqueue.explain_why_unavailable)
 
 
 def explain_why_messages_cannot_be_held() -> str | None:
     """Return why this host has no netfilter queues, or None. netem cannot hold messages."""
-    return next(iter(_test_mechanisms(nfqueue.why_unavailable)), None)
+    return next(iter(_probe_shaping_mechanisms(nfqueue.explain_why_unavailable)), None)
 
 
-def _test_mechanisms(*tests: Callable[[], str | None]) -> Sequence[str]:
+def _probe_shaping_mechanisms(*tests: Callable[[], str | None]) -> Sequence[str]:
     """Run `tests` in a private network namespace until one passes. Return the reasons of those before it."""
     read, write = os.pipe()
     child = os.fork()
@@ -71,7 +71,7 @@ class Shaper:
     def __init__(self, ports: Sequence[int]) -> None:
         """Create a shaper that never affects traffic on the SSH `ports`."""
         self._ports = ports
-        self._has_netem = not why_unavailable()
+        self._has_netem = not explain_why_unavailable()
         self._queues: nfqueue.NfqueueShaper | None = None
 
     def shape(self, shapes: Shapes) -> None:

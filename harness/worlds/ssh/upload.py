@@ -85,7 +85,7 @@ def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> D
     `kind` becomes the prefix of the uploaded directory's name.
     """
     return DirectoryToUpload(
-        f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files)
+        f"{kind}-{bundle.compute_fingerprint([path for path, _ in files])}", lambda: _make_tar(files)
     )
 
 
@@ -132,7 +132,11 @@ def _make_directory_from_wheels(
         one.name: f"{one.distribution.name}=={one.distribution.version}" for one in wanted if one.distribution
     }
     plain = [file for one in wanted if one.distribution is None for file in one.files]
-    contents = sorted(pins.values()), bundle.fingerprint(path for path, _ in plain), sorted(kind.items())
+    contents = (
+        sorted(pins.values()),
+        bundle.compute_fingerprint(path for path, _ in plain),
+        sorted(kind.items()),
+    )
 
     def pack() -> bytes:
         with tempfile.TemporaryDirectory() as directory:

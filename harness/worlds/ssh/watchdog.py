@@ -427,7 +427,7 @@ class _Watchdog:
         while goes_on:
             goes_on = ending.is_alive()
             self._poll_once(_ENDING_SECONDS)  # once more after the clean-up, to read the init's stderr
-        self._line.end(self._stderr_tail.decode(errors="replace").strip())
+        self._line.send_end_of_stream(self._stderr_tail.decode(errors="replace").strip())
         deadline = time.monotonic() + SILENT_SECONDS
         while (self._harness is not None or not self._has_connected) and time.monotonic() < deadline:
             self._poll_once(_ENDING_SECONDS)

@@ -107,9 +107,9 @@ def test_an_anomaly_is_found_where_it_is_and_nothing_where_it_just_is_not(
     analysis = analysed(workload, events(how, shows), anomalies=("garbage-read",))
     assert anomaly in analysis.cases
     assert analysis.valid == "invalid"
-    assert analysis.verdict().evidence
+    assert analysis.to_verdict().evidence
     near = analysed(workload, events(how, does_not), anomalies=("garbage-read",))
-    assert not near.cases, near.verdict().summary
+    assert not near.cases, near.to_verdict().summary
 
 
 def test_every_anomaly_that_can_be_found_is_among_the_cases() -> None:
@@ -164,7 +164,7 @@ def test_a_write_skew_is_allowed_where_it_is_allowed(
 
 
 def test_what_is_found_and_allowed_is_told_all_the_same(analysed: Analyse, at_once: Make) -> None:
-    verdict = analysed(LISTS, at_once("rx ay1", "ry ax1"), "snapshot-isolation").verdict()
+    verdict = analysed(LISTS, at_once("rx ay1", "ry ax1"), "snapshot-isolation").to_verdict()
     assert verdict.valid == "valid"
     assert "G2-item found, which is allowed" in verdict.summary
     assert verdict.details["not"] == ["repeatable-read"]
@@ -215,7 +215,7 @@ def test_a_transaction_of_unknown_outcome_happened_as_a_whole_if_part_of_it_was_
     ]
     analysis = analysed(workload, rows)
     assert "G-single-item-realtime" in analysis.cases
-    assert "outcome unknown" in analysis.verdict().evidence[0].summary
+    assert "outcome unknown" in analysis.to_verdict().evidence[0].summary
 
 
 def test_without_anything_that_succeeded_there_is_nothing_to_judge(analysed: Analyse, at_once: Make) -> None:
@@ -241,7 +241,7 @@ def test_what_one_transaction_appended_stands_in_its_order_to_whoever_sees_it(
     # The last element is another's, so it is no state in the middle of the transaction.
     analysis = analysed(LISTS, at_once("ax1 ax2", "ax3", "rx213"), "read-committed")
     assert analysis.valid == "invalid"
-    [evidence] = analysis.verdict().evidence
+    [evidence] = analysis.to_verdict().evidence
     assert "in which 2 does not directly follow its transaction's previous append" in evidence.summary
     assert evidence.operations == [0, 2, 3, 5]
 
@@ -250,7 +250,7 @@ def test_what_one_transaction_appended_stands_in_its_order_to_whoever_sees_it(
 
 
 def test_a_plain_stale_read_of_a_register_is_found(analysed: Analyse, one_by_one: Make) -> None:
-    verdict = analysed(REGISTERS, one_by_one("wx1", "wx2", "rx1")).verdict()
+    verdict = analysed(REGISTERS, one_by_one("wx1", "wx2", "rx1")).to_verdict()
     [evidence] = verdict.evidence
     assert "T2 read x = 1 of T3, not T1's 2, which is later: T3 was over at" in evidence.summary
     assert [step["edge"] for step in evidence.details["cycle"]] == ["realtime", "rw"]
@@ -289,7 +289,7 @@ def test_a_cycle_in_a_part_of_a_history_is_told_beside_what_else_is_wrong(
     analysed: Analyse, one_by_one: Make
 ) -> None:
     fine = [f"{f}{key}1" for key in "abcdefghij" for f in "wr"]
-    verdict = analysed(REGISTERS, one_by_one(*fine, "wx1", "wx2", "rx1", "!wy1", "ry1")).verdict()
+    verdict = analysed(REGISTERS, one_by_one(*fine, "wx1", "wx2", "rx1", "!wy1", "ry1")).to_verdict()
     assert sorted(one.details["kind"] for one in verdict.evidence) == ["G-single-item-realtime", "G1a"]
 
 
@@ -297,7 +297,7 @@ def test_a_cycle_in_a_part_of_a_history_is_told_beside_what_else_is_wrong(
 
 
 def test_a_cycle_is_told_step_by_step_and_as_data(analysed: Analyse, at_once: Make) -> None:
-    [evidence] = analysed(LISTS, at_once("ax1 ay1", "rx1 ry")).verdict().evidence
+    [evidence] = analysed(LISTS, at_once("ax1 ay1", "rx1 ry")).to_verdict().evidence
     assert evidence.summary == (
         "G-single-item: T1: process 0 appended 1 to x, appended 1 to y; "
         "T2: process 1 read x = [1], read y = []. "
@@ -329,4 +329,4 @@ def test_a_long_cycle_is_followed_by_a_shorter_one_that_real_time_gives(
     analysis = analysed(LISTS, rows)
     assert len(analysis.cases["G-single-item"][0].transactions) == 5
     assert len(analysis.cases["G-single-item-realtime"][0].transactions) == 2
-    assert analysis.verdict().evidence[0].details["kind"] == "G-single-item-realtime"
+    assert analysis.to_verdict().evidence[0].details["kind"] == "G-single-item-realtime"

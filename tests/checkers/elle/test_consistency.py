@@ -26,11 +26,11 @@ from splitbrain.checkers.elle import consistency
     ],
 )
 def test_an_anomaly_rules_out_the_models_that_elle_says(anomaly: str, weakest: list[str]) -> None:
-    assert consistency.ruled_out_models([anomaly])[0] == weakest
+    assert consistency.find_ruled_out_models([anomaly])[0] == weakest
 
 
 def test_what_is_ruled_out_takes_the_stronger_models_with_it() -> None:
-    _, also = consistency.ruled_out_models(["G-single-item"])
+    _, also = consistency.find_ruled_out_models(["G-single-item"])
     assert "serializable" in also
     assert "strict-serializable" in also
     assert "read-committed" not in also
@@ -39,7 +39,9 @@ def test_what_is_ruled_out_takes_the_stronger_models_with_it() -> None:
 def test_a_stronger_model_forbids_all_that_a_weaker_one_does() -> None:
     for model, weaker in consistency.WEAKER.items():
         for other in weaker:
-            assert consistency.forbidden_anomalies([other]) <= consistency.forbidden_anomalies([model]), (
+            assert consistency.find_forbidden_anomalies([other]) <= consistency.find_forbidden_anomalies(
+                [model]
+            ), (
                 model,
                 other,
             )
@@ -47,24 +49,24 @@ def test_a_stronger_model_forbids_all_that_a_weaker_one_does() -> None:
 
 def test_a_model_forbids_an_anomaly_if_and_only_if_the_anomaly_rules_it_out() -> None:
     for anomaly in consistency.ANOMALIES:
-        ruled_out = {model for models in consistency.ruled_out_models([anomaly]) for model in models}
+        ruled_out = {model for models in consistency.find_ruled_out_models([anomaly]) for model in models}
         for model in consistency.MODELS:
-            assert (anomaly in consistency.forbidden_anomalies([model])) == (model in ruled_out), (
+            assert (anomaly in consistency.find_forbidden_anomalies([model])) == (model in ruled_out), (
                 anomaly,
                 model,
             )
 
 
 def test_models_have_the_names_that_others_give_them() -> None:
-    assert consistency.forbidden_anomalies(["PL-SS"]) == consistency.forbidden_anomalies(
+    assert consistency.find_forbidden_anomalies(["PL-SS"]) == consistency.find_forbidden_anomalies(
         ["strong-serializable"]
     )
-    assert consistency.canonical_model_name("PL-2.99") == "repeatable-read"
+    assert consistency.canonicalize_model_name("PL-2.99") == "repeatable-read"
 
 
 @pytest.mark.parametrize("models", [("serialisable",), ("PL-4",)])
 def test_a_name_that_is_none_is_refused_with_those_there_are(models: tuple[str, ...]) -> None:
     with pytest.raises(consistency.UnknownModelOrAnomaly, match="snapshot-isolation"):
-        consistency.forbidden_anomalies(models)
+        consistency.find_forbidden_anomalies(models)
     with pytest.raises(consistency.UnknownModelOrAnomaly, match="G2-item-realtime"):
-        consistency.forbidden_anomalies([], ["G3"])
+        consistency.find_forbidden_anomalies([], ["G3"])

@@ -278,7 +278,7 @@ def test_elles_cases_have_elles_verdicts(case: Case, analysed: Analyse) -> None:
         assert analysed(case.workload, case.rows, model).valid == "invalid", model
     for model in case.kept.split():
         analysis = analysed(case.workload, case.rows, model)
-        assert analysis.valid == "valid", (model, analysis.verdict().summary)
+        assert analysis.valid == "valid", (model, analysis.to_verdict().summary)
     if case.anomalies:
         found = analysed(case.workload, case.rows, case.broken.split()[0])
-        assert set(case.anomalies.split()) <= set(found.broken)
+        assert set(case.anomalies.split()) <= set(found.forbidden_anomalies_found)

@@ -140,7 +140,7 @@ was first makes a cycle with both."""
 def test_each_case_says_what_it_supposes() -> None:
     history = from_history(history_of(*((type_, 0, one) for one in BLIND for type_ in ("invoke", "ok"))))
     analysis = analyse(history, "rw-register", Options(("snapshot-isolation",)))
-    told = [evidence.summary for evidence in analysis.verdict().evidence]
+    told = [evidence.summary for evidence in analysis.to_verdict().evidence]
     assert analysis.counts["G-nonadjacent-item"] == 1
     either = "The order of some writes was not observed, and every order gives such a cycle."
     for summary, number, order in zip(
@@ -158,7 +158,7 @@ def test_of_a_long_history_some_transactions_prove_that_no_order_explains_it(
     monkeypatch.setattr(orders, "TRANSACTIONS_MAX", 8)
     monkeypatch.setattr(witness, "NEIGHBOURHOOD_RADIUS", 1)
     analysis = analyse(history, "rw-register", Options(("snapshot-isolation",)))
-    assert analysis.broken == ["G-nonadjacent-item"]
+    assert analysis.forbidden_anomalies_found == ["G-nonadjacent-item"]
 
 
 def test_that_not_all_orders_were_tried_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -173,7 +173,7 @@ def test_that_not_all_orders_were_tried_is_told(monkeypatch: pytest.MonkeyPatch)
             patch.setattr(orders, name, limit)
             analysis = analyse(history, "rw-register", snapshots)
         assert analysis.valid == "unknown"
-        assert analysis.verdict().summary == (
+        assert analysis.to_verdict().summary == (
             "Not decided whether snapshot-isolation holds for 4 transactions: "
             "no read shows the order of some "
             f"writes, and {why}."

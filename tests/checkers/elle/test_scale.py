@@ -181,7 +181,7 @@ def test_behind_many_small_components_a_worse_kind_in_a_larger_one_is_found() ->
     )
     analysis = analyse(from_history(history), LISTS, Options(("consistent-view",)))
     assert analysis.valid == "invalid"
-    assert analysis.broken == ["G-single-item"]
+    assert analysis.forbidden_anomalies_found == ["G-single-item"]
 
 
 def test_a_kind_that_may_be_in_a_component_that_was_not_searched_is_not_ruled_out(
@@ -214,7 +214,7 @@ def test_if_inference_is_cut_short_what_was_not_found_is_not_ruled_out(
     assert analysis.valid == "unknown"
     assert (
         "no read shows the order of some writes, and not all orders of more than 3"
-        in analysis.verdict().summary
+        in analysis.to_verdict().summary
     )
     # What reads name is known all the same.
     assert analyse(stale, REGISTERS, Options(("read-committed",))).valid == "valid"

@@ -43,7 +43,7 @@ CHOSEN = st.just(MODELS) if campaigns.IS_NIGHTLY else st.sampled_from(MODELS).ma
 def agree(history: History, workload: Workload, models: Sequence[str]) -> None:
     for model, analysis, expected in compared(history, workload, models):
         events = [(op.process, op.type, op.value) for op in history.ops]
-        assert analysis.valid == expected, (model, analysis.verdict().summary, events)
+        assert analysis.valid == expected, (model, analysis.to_verdict().summary, events)
 
 
 PROMISED = [those for n in (2, 3, 4) for those in combinations(GUARANTEES, n)]
@@ -67,7 +67,7 @@ def test_guarantees_promised_together_are_broken_if_and_only_if_nothing_keeps_al
         if expected == "valid" and model and not is_explained(single_operations(history), model):
             expected = "invalid" if OF_PRAM.issubset(promised) else "unknown"
         events = [(op.process, op.type, op.value) for op in history.ops]
-        assert analysis.valid == expected, (promised, analysis.verdict().summary, events)
+        assert analysis.valid == expected, (promised, analysis.to_verdict().summary, events)
 
 
 @EXHAUSTIVE
@@ -198,7 +198,7 @@ def test_the_newest_and_the_oldest_of_what_a_client_appended_count_not_the_last_
         stronger = {
             name
             for name in consistency.MODELS
-            if guarantee in consistency.implied_models(consistency.canonical_model_name(name))
+            if guarantee in consistency.find_implied_models(consistency.canonicalize_model_name(name))
         }
         assert {"causal", "strong-session-serializable", guarantee} <= stronger
         for name in sorted(stronger):
@@ -224,7 +224,7 @@ def test_to_have_read_what_one_appends_later_is_no_step_back_in_time(analysed: A
 def test_a_list_that_has_every_element_misses_none_wherever_they_stand(
     guarantee: str, rows: list[Row], analysed: Analyse
 ) -> None:
-    assert not analysed("list-append", rows, guarantee).broken
+    assert not analysed("list-append", rows, guarantee).forbidden_anomalies_found
 
 
 def test_many_appends_that_nobody_read_are_judged_under_every_model(analysed: Analyse) -> None:
@@ -245,12 +245,14 @@ def test_who_does_not_read_what_it_appended_breaks_read_your_writes_and_all_that
 ) -> None:
     rows = sessions("ax1; rx")
     for name in (*consistency.MODELS, *consistency.SYNONYMS):
-        promises = "read-your-writes" in consistency.implied_models(consistency.canonical_model_name(name))
+        promises = "read-your-writes" in consistency.find_implied_models(
+            consistency.canonicalize_model_name(name)
+        )
         assert (analysed("list-append", rows, name).valid == "invalid") == promises, name
     assert {"PRAM", "causal", "session-serializable", "sequential", "linearizable"} <= {
         name
         for name in (*consistency.MODELS, *consistency.SYNONYMS)
-        if "read-your-writes" in consistency.implied_models(consistency.canonical_model_name(name))
+        if "read-your-writes" in consistency.find_implied_models(consistency.canonicalize_model_name(name))
     }
 
 
@@ -259,7 +261,7 @@ def test_guarantees_are_judged_together_as_they_are_promised(analysed: Analyse) 
     for alone in ("read-your-writes", "writes-follow-reads"):
         assert analysed("rw-register", rows, alone).valid != "invalid"
     both = analysed("rw-register", rows, "writes-follow-reads", "read-your-writes")
-    assert both.broken == ["missing-own-write"]
+    assert both.forbidden_anomalies_found == ["missing-own-write"]
 
 
 def test_writes_keep_their_order_across_keys_too(analysed: Analyse) -> None:
@@ -283,9 +285,9 @@ def test_who_sees_a_write_sees_what_came_before_only_if_reads_promise_something_
         assert analysed("rw-register", rows, alone).valid == "valid"
     half = analysed("rw-register", rows, "monotonic-reads", "monotonic-writes")
     assert half.valid == "unknown"
-    assert "across keys only PRAM would prove" in half.verdict().summary
+    assert "across keys only PRAM would prove" in half.to_verdict().summary
     whole = analysed("rw-register", rows, "read-your-writes", "monotonic-reads", "monotonic-writes")
-    assert whole.broken == ["out-of-order-read-process"]
+    assert whole.forbidden_anomalies_found == ["out-of-order-read-process"]
 
 
 def test_pram_and_writes_follow_reads_are_causal_consistency(analysed: Analyse) -> None:
@@ -293,7 +295,7 @@ def test_pram_and_writes_follow_reads_are_causal_consistency(analysed: Analyse) 
     for alone in ("PRAM", "writes-follow-reads"):
         assert analysed("rw-register", rows, alone).valid == "valid"
     both = analysed("rw-register", rows, "PRAM", "writes-follow-reads")
-    assert both.broken == ["causally-inconsistent-read-process"]
+    assert both.forbidden_anomalies_found == ["causally-inconsistent-read-process"]
     # Of T1 all or nothing is seen, and so its z: that is more than single operations promise.
     torn = sessions("wy1 wz1", "ry1 wx1", "rx1 rz_")
     assert analysed("rw-register", torn, "PRAM", "writes-follow-reads").valid == "unknown"
@@ -311,8 +313,8 @@ def test_the_reason_names_what_each_saw(analysed: Analyse) -> None:
         "wrote, and T3 read y = 1, which T4 wrote)" in case.summary
     )
     own = analysed("list-append", sessions("ax1; rx"), "read-your-writes")
-    assert own.verdict().evidence[0].kind == "missing-own-write"
-    assert own.verdict().evidence[0].summary == (
+    assert own.to_verdict().evidence[0].kind == "missing-own-write"
+    assert own.to_verdict().evidence[0].summary == (
         "missing-own-write: process 0 appended 1 to x (event 1), and after that read x = [] (event 3)"
     )
 

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.checkers._common.register_columns import FailedCas
 from splitbrain.checkers._common.values import INFER_INITIAL
-from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history.formats import read
 from splitbrain.harness.verdict import Verdict
@@ -34,7 +34,9 @@ def judged(tmp_path: Path) -> Judged:
             lines.append(f"{{:process {process}, :type :{type_}, :f :{f}, :value {told}}}\n")
         file = tmp_path / "history.edn"
         file.write_text("".join(lines))
-        checker = checker_named(model, initial=initial) or Linearizable(model, failed_cas, initial=initial)
+        checker = build_checker_by_name(model, initial=initial) or Linearizable(
+            model, failed_cas, initial=initial
+        )
         return checker.check(read(file))
 
     return judge

@@ -204,8 +204,8 @@ def test_histories_get_elles_verdicts_and_anomalies(workload: Workload, case: Ca
         models, anomalies = ((), (asked,)) if asked in consistency.ANOMALIES else ((asked,), ())
         analysis = analyse(transactions, workload, Options(models, anomalies, initial=INFER_INITIAL))
         valid = {"-": "valid", "?": "unknown"}.get(told, "invalid")
-        assert analysis.valid == valid, (asked, analysis.verdict().summary)
-        assert valid != "invalid" or set(told.split()) <= set(analysis.broken), asked
+        assert analysis.valid == valid, (asked, analysis.to_verdict().summary)
+        assert valid != "invalid" or set(told.split()) <= set(analysis.forbidden_anomalies_found), asked
 
 
 @pytest.mark.parametrize(
@@ -226,6 +226,6 @@ def test_histories_get_elles_verdicts_and_anomalies(workload: Workload, case: Ca
     ],
 )
 def test_anomalies_rule_out_the_models_that_elle_says(anomalies: str, weakest: str, also: str) -> None:
-    ruled_out, stronger = consistency.ruled_out_models(anomalies.split())
+    ruled_out, stronger = consistency.find_ruled_out_models(anomalies.split())
     assert ruled_out == sorted(weakest.split())
     assert set(also.split()) <= set(stronger)

@@ -164,6 +164,6 @@ def test_faults_last_until_the_system_goes_on_without_those_hit(seed: int) -> No
     schedule = [step for step in schedule if step.value != "successor"]
     assert [step.f for step in schedule] == ["start-partition", "stop-partition"] * 2
     assert all(
-        stop.time - start.time >= test.system.fault_seconds(test.options) * gen.SECOND
+        stop.time - start.time >= test.system.get_fault_duration_seconds(test.options) * gen.SECOND
         for start, stop in zip(schedule[::2], schedule[1::2], strict=True)
     )

@@ -12,11 +12,11 @@ import pytest
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, cli, options, registry, store
-from splitbrain.harness.execution import execute
+from splitbrain.harness.execution import execute_run
 from splitbrain.harness.execution.recheck import load_stored_test
 from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.simulation.replay import replay
 from splitbrain.harness.simulation.scenario import Fault, Scenario
 from splitbrain.harness.simulation.script import Invocation
@@ -64,7 +64,7 @@ def run(root, *words):
     record = resolve.build_test_record(
         parsed, options.get_option_value(parsed, "workload"), options.get_option_value(parsed, "nemesis")
     )
-    return execute(record, assembly.build_test(record), resolve.build_world(parsed), root, io.StringIO())
+    return execute_run(record, assembly.build_test(record), resolve.build_world(parsed), root, io.StringIO())
 
 
 def assert_same_verdict(directory, capsys):
@@ -75,7 +75,9 @@ def assert_same_verdict(directory, capsys):
         assert capsys.readouterr().out.startswith(f"{path}: {stored.outcome}: {stored.summary}")
     test = load_stored_test(directory)
     history = History.read(directory / "history.jsonl")
-    again = judge(history, assembly.build_checkers(test), stored.problems, test.nemesis.safety_only)
+    again = check_history_and_decide_outcome(
+        history, assembly.build_checkers(test), stored.problems, test.nemesis.safety_only
+    )
     assert [(one.checker, one.valid, one.summary) for one in again.verdicts] == [
         (one.checker, one.valid, one.summary) for one in stored.verdicts
     ]

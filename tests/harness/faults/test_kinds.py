@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from splitbrain import nemesis
 from splitbrain.checkers.total_availability import TotalAvailability
-from splitbrain.checkers.versions.servers import Servers
+from splitbrain.checkers.versions.servers import ServerLocalReads
 from splitbrain.harness.cli import main
 from splitbrain.harness.faults import timeline
 from splitbrain.harness.faults.kinds import KINDS
@@ -45,7 +45,7 @@ def fault(f, value):
 def verdict_on_going_back(between):
     """n2 shows 2, and 1 after these events. Only a restart of n2 excuses that."""
     events = [*write(1), *write(2), *read(2), *read(2), *between, *read(1)]
-    return Servers(one_sequence=True).check(history(events)).valid
+    return ServerLocalReads(one_sequence=True).check(history(events)).valid
 
 
 RESTARTING = {
@@ -137,7 +137,7 @@ def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):
 
 
 def test_every_nemesis_has_a_record():
-    assert {*nemesis.registry(), *nemesis.list_unsurvivable_fault_factories()} == set(KINDS)
+    assert {*nemesis.list_nemesis_factories(), *nemesis.list_unsurvivable_fault_factories()} == set(KINDS)
 
 
 def test_no_checker_names_a_fault():

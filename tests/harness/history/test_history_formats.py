@@ -91,7 +91,7 @@ def test_logs_that_were_joined_end_to_end_are_in_the_order_of_their_times(tmp_pa
     logs = timed((3, 0, ":invoke"), (6, 0, ":ok"), (1, 1, ":invoke"), (3, 1, ":ok"), (3, 1, ":invoke"))
     history = read(file(tmp_path, logs))
     assert [(op.time, op.process) for op in history.ops] == [(1, 1), (3, 0), (3, 1), (3, 1), (6, 0)]
-    assert [history.line(event) for event in range(5)] == [3, 1, 4, 5, 2]
+    assert [history.get_line_number(event) for event in range(5)] == [3, 1, 4, 5, 2]
     assert "the times decide" in history.warnings[0]
 
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.history import BrokenHistory, History, Op, encode, sidecar, stored
 from splitbrain.harness.history.columns import build_columns, build_value_columns
 from splitbrain.harness.history.op import NotAnEvent, decode
-from splitbrain.harness.history.stored import Events
+from splitbrain.harness.history.stored import EventData
 
 # --- The kernel and the decoder ------------------------------------------------------------------------
 
@@ -44,13 +44,13 @@ rows = st.builds(
 )
 
 
-def scanned(lines: bytes) -> Events:
+def scanned(lines: bytes) -> EventData:
     events = stored._scan_events(Path("history.jsonl"), lines)
     assert events is not None
     return events
 
 
-def agree(events: Events, ops: list[Op]) -> None:
+def agree(events: EventData, ops: list[Op]) -> None:
     """The columns say what the rows say."""
     got, expected = events.columns, build_columns(ops)
     assert events.values is not None and events.index is not None
@@ -154,7 +154,7 @@ def test_a_history_read_twice_is_the_same_history(
     ops = [decode(encode(op)) for op in events(10, value)]
     path = written(tmp_path_factory.mktemp("run"), ops)
     first = History.read(path, keep=True)
-    assert sidecar.cache_path(path).exists()
+    assert sidecar.get_cache_path(path).exists()
     again = History.read(path, keep=True)
     same(again, first)
     same(again, History(ops))
@@ -178,7 +178,7 @@ def test_a_large_history_is_read_by_the_kernel_and_the_same(
 ) -> None:
     path = written(tmp_path, [*events(200), Op(200, 10**6, "invoke", 7, 'odd "f"', None, {"a": [1.5, "é"]})])
     first = History.read(path, keep=True)
-    sidecar.cache_path(path).unlink()
+    sidecar.get_cache_path(path).unlink()
     monkeypatch.setattr(stored, "_SCAN_BYTES", 0)
     same(History.read(path, keep=True), first)
     same(History.read(path, keep=True), first)
@@ -194,7 +194,7 @@ def test_an_event_that_contradicts_others_is_named_by_line_in_a_large_history_to
             BrokenHistory, match=r"history\.jsonl:7: a completion without .* process 3, ok read"
         ):
             History.read(path, keep=True)
-    assert not sidecar.cache_path(path).exists()
+    assert not sidecar.get_cache_path(path).exists()
 
 
 def test_a_history_that_changed_is_read_again(tmp_path: Path) -> None:
@@ -224,7 +224,7 @@ def test_a_history_that_changed_is_read_again(tmp_path: Path) -> None:
 def test_a_torn_or_foreign_copy_is_ignored_with_a_word(tmp_path: Path, damage: Any, why: str) -> None:
     path = written(tmp_path, events(10))
     History.read(path, keep=True)
-    copy = sidecar.cache_path(path)
+    copy = sidecar.get_cache_path(path)
     whole = copy.read_bytes()
     copy.write_bytes(damage(whole))
     history = History.read(path, keep=True)
@@ -250,13 +250,13 @@ def test_a_folder_that_cannot_be_written_is_no_error(tmp_path: Path, monkeypatch
     path = written(tmp_path, events(4))
     monkeypatch.setattr(Path, "write_bytes", refuse)
     assert History.read(path, keep=True).warnings == []
-    assert not sidecar.cache_path(path).exists()
+    assert not sidecar.get_cache_path(path).exists()
 
 
 def test_a_reader_leaves_no_copy_unless_told_to(tmp_path: Path) -> None:
     path = written(tmp_path, events(4))
     History.read(path)
-    assert not sidecar.cache_path(path).exists()
+    assert not sidecar.get_cache_path(path).exists()
 
 
 def test_rows_of_a_file_that_was_changed_meanwhile_are_refused(tmp_path: Path) -> None:

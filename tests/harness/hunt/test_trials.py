@@ -270,7 +270,7 @@ def test_faults_at_system_calls_aim_at_every_phase_and_at_maintenance():
 
 
 def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
-    declare(leader=System.leader)
+    declare(leader=System.fetch_leader_node)
     space = build_trial_space([*OWN, "--workload=set"])
     drawn = " ".join(word for seed in range(60) for word in draw_trial(space, seed).command)
     assert "rolling" in drawn
@@ -352,7 +352,7 @@ def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_tri
     monkeypatch.setattr("splitbrain.harness.hunt.speed.explain_missing_speed", lambda world: None)
     fixed = ["--world=netns", "--workload=register", "--nemesis=kill", "--rate=10", "--nodes=3"]
     assert build_trial_space(fixed).highest_speed == 1
-    monkeypatch.setattr(Proconsul, "fault_seconds", lambda self, options: 30.0)
+    monkeypatch.setattr(Proconsul, "get_fault_duration_seconds", lambda self, options: 30.0)
     space = build_trial_space(fixed)
     assert list_drawn_speeds(space) == {1, 8}
     assert list_drawn_speeds(build_trial_space([*fixed, "--speed=1"])) == {1}

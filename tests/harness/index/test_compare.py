@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness import cli
-from splitbrain.harness.index.compare import fisher_p_value
+from splitbrain.harness.index.compare import compute_fisher_p_value
 from tests.support.nights import Nights
 
 
@@ -53,5 +53,5 @@ def test_a_name_that_means_nothing_is_told_with_what_there_is(
 
 
 def test_chance_is_that_of_fishers_exact_test() -> None:
-    assert fisher_p_value(3, 4, 1, 4) == pytest.approx(34 / 70)  # the lady tasting tea, both tails
-    assert fisher_p_value(8, 8, 0, 8) == pytest.approx(2 / 12870)
+    assert compute_fisher_p_value(3, 4, 1, 4) == pytest.approx(34 / 70)  # the lady tasting tea, both tails
+    assert compute_fisher_p_value(8, 8, 0, 8) == pytest.approx(2 / 12870)

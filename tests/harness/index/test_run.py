@@ -9,13 +9,13 @@ import pytest
 
 from splitbrain.harness import cli, index, registry
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.execution import execute
+from splitbrain.harness.execution import execute_run
 from tests.support.nights import Runs
 
 
 def test_a_run_leaves_the_index_of_its_store(real: Runs, tmp_path: Path) -> None:
     record, _ = real["set", "none", ""]
-    directory, _ = execute(
+    directory, _ = execute_run(
         record, build_test(record), registry.create_world("memory"), tmp_path, io.StringIO()
     )
     assert "All promises were kept" in (tmp_path / "index.html").read_text()
@@ -27,7 +27,7 @@ def test_a_store_whose_index_cannot_be_written_costs_no_run(real: Runs, tmp_path
     (tmp_path / "runs.jsonl").mkdir()
     record, _ = real["set", "none", ""]
     told = io.StringIO()
-    _, results = execute(record, build_test(record), registry.create_world("memory"), tmp_path, told)
+    _, results = execute_run(record, build_test(record), registry.create_world("memory"), tmp_path, told)
     assert results.outcome == "valid"
     assert f"splitbrain: no index: cannot write the store at {tmp_path}/runs.jsonl" in told.getvalue()
 

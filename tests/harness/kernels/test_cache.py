@@ -46,13 +46,13 @@ def test_compilation_is_told_once_and_timed() -> None:
     with event.install_listener("numba:compile", heard):
         assert outer(20) == 41  # type: ignore[operator]
         assert told == [COMPILING_MESSAGE]
-        compiled = heard.seconds()
+        compiled = heard.get_compilation_seconds()
         assert compiled > 0
         assert outer(21) == 43  # type: ignore[operator]
-        assert heard.seconds() == compiled, "it is compiled already"
+        assert heard.get_compilation_seconds() == compiled, "it is compiled already"
         assert outer(20.5) == 42.0  # type: ignore[operator]
     assert told == [COMPILING_MESSAGE]
-    assert heard.seconds() > compiled
+    assert heard.get_compilation_seconds() > compiled
 
 
 KERNEL = """
@@ -64,7 +64,7 @@ def double(x: int) -> int:
     return x + x
 
 assert double(21) == 42
-print(COMPILATION.seconds() > 0, get_cache_directory())
+print(COMPILATION.get_compilation_seconds() > 0, get_cache_directory())
 """
 
 
@@ -225,7 +225,7 @@ def adding(n: int) -> object:
 
     return kernel
 
-print(adding(1)(1), adding(1000)(1), COMPILATION.seconds() > 0)
+print(adding(1)(1), adding(1000)(1), COMPILATION.get_compilation_seconds() > 0)
 """
     assert said(code, tmp_path / "cache") == ["2", "1001", "True"]
     assert said(code, tmp_path / "cache") == ["2", "1001", "False"]

@@ -114,7 +114,7 @@ def test_a_failed_run_that_ctrl_c_ended_is_not_rerun(tmp_path, monkeypatch):
         problems = [store.ProblemRecord(kind="interrupted", message="stopped by Ctrl-C")]
         return directory, msgspec.structs.replace(results, outcome="invalid", problems=problems)
 
-    monkeypatch.setattr(work, "execute", fail_and_absorb_ctrl_c)
+    monkeypatch.setattr(work, "execute_run", fail_and_absorb_ctrl_c)
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
     entry.state = "running"
     work.EntryRunner(

@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.report.explanation import explain_run
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 
 
 class Story:
@@ -45,7 +45,9 @@ class Story:
         self.act(40, COMPARE, {"nodes": ["n1", "n2", "n3"], "keys": 9, "waited": 5.0, **found})
 
     def explain(self, *checkers: Any, problems: Any = ()) -> list[str]:
-        results = judge(History(self.run.ops()), checkers or [Linearizable("cas-register")], problems)
+        results = check_history_and_decide_outcome(
+            History(self.run.ops()), checkers or [Linearizable("cas-register")], problems
+        )
         self.run.write(self.directory)
         (self.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))
         return explain_run(self.directory)

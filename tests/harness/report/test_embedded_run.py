@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness import cli, registry, store
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.execution import execute
+from splitbrain.harness.execution import execute_run
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import TestRecord
@@ -24,7 +24,7 @@ from splitbrain.harness.systems.memory import Memory
 open("imported", "a").close()
 
 class Store(Memory):
-    async def version(self, cluster, options):
+    async def fetch_running_version(self, cluster, options):
         return "7.1"
 """
 
@@ -44,7 +44,7 @@ def ran(folder: Path, workload: str = "set") -> tuple[Path, TestRecord]:
                 time_limit=0.5, extra={"fault": "lose-writes"})  # fmt: skip
     record = msgspec.structs.replace(plan.build_test_record(workload, seed=1), world="memory")
     world = registry.create_world("memory")
-    directory, _ = execute(record, build_test(record), world, folder / "store", io.StringIO())
+    directory, _ = execute_run(record, build_test(record), world, folder / "store", io.StringIO())
     return directory, store.read_test(directory)
 
 

@@ -8,7 +8,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.history import History
 from splitbrain.harness.report.explanation import explain_run
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.store import ProblemRecord, protocol_trace
 from tests.harness.report.stories import Story
 
@@ -52,7 +52,7 @@ def test_excused_exit_is_not_a_wrong_event(story):
     story.inject("syscall-error", 1, 2.5, {"fired": {"n2": {"after": 0.5}}}, nodes=["n2"])
     crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", at=1.6)]
     story.explain(SetFull())
-    r = judge(History(story.run.ops()), [SetFull()], crash, safety_only=True)
+    r = check_history_and_decide_outcome(History(story.run.ops()), [SetFull()], crash, safety_only=True)
     (story.directory / "verdicts.json").write_bytes(msgspec.json.encode(r))
     first = explain_run(story.directory)[0]
     assert "crashed" not in first, first
@@ -64,7 +64,7 @@ def test_exit_before_the_excusing_fault_is_a_wrong_event(story):
     story.inject("syscall-error", 1, 2.5, {"fired": {"n2": {"after": 0.5}}}, nodes=["n2"])
     crash = [ProblemRecord(kind="crash", message="n2 ended on its own: exit 1", at=0.5)]
     story.explain(SetFull())
-    results = judge(History(story.run.ops()), [SetFull()], crash, safety_only=True)
+    results = check_history_and_decide_outcome(History(story.run.ops()), [SetFull()], crash, safety_only=True)
     (story.directory / "verdicts.json").write_bytes(msgspec.json.encode(results))
     assert "n2 exited by itself" in " ".join(explain_run(story.directory))
 

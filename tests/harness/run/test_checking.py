@@ -12,11 +12,11 @@ from typing import cast
 
 import pytest
 
-from splitbrain.checkers.faults import Faults
+from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
-from splitbrain.harness.run.checking import check, check_and_write_results, judge
+from splitbrain.harness.run.checking import check, check_and_write_results, check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem, ProblemKind
 from splitbrain.harness.simulation.scenario import compute_failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
@@ -76,14 +76,16 @@ STUCK, SILENT = says("invalid", liveness=True), says("unknown", liveness=True)
     ],
 )
 def test_the_weightiest_decides(checkers: list[Says], problems: list[ProblemKind], outcome: Outcome) -> None:
-    results = judge(HISTORY, checkers, [Problem(kind, f"because of {kind}") for kind in problems])
+    results = check_history_and_decide_outcome(
+        HISTORY, checkers, [Problem(kind, f"because of {kind}") for kind in problems]
+    )
     assert results.outcome == outcome
 
 
 def test_nothing_with_a_problem_is_green_but_an_interruption() -> None:
     kinds: tuple[ProblemKind, ...] = ("setup", "injection", "crash", "harness", "no-success", "recovery")
     for kind in kinds:
-        assert judge(HISTORY, [VALID], [Problem(kind, "")]).outcome != "valid"
+        assert check_history_and_decide_outcome(HISTORY, [VALID], [Problem(kind, "")]).outcome != "valid"
 
 
 @pytest.mark.parametrize(("checker", "outcome"), [(VALID, "unknown"), (INVALID, "invalid")])
@@ -122,7 +124,7 @@ def test_a_checker_that_raises_is_unknown_and_does_not_hide_the_others() -> None
     def explode() -> Verdict:
         raise ZeroDivisionError("oops")
 
-    results = judge(HISTORY, [Says(explode), INVALID], [])
+    results = check_history_and_decide_outcome(HISTORY, [Says(explode), INVALID], [])
     exploded, invalid = results.verdicts
     assert (exploded.valid, invalid.valid) == ("unknown", "invalid")
     assert "ZeroDivisionError: oops" in exploded.summary and "explode" in exploded.details["traceback"]
@@ -145,13 +147,17 @@ def test_a_checker_that_raises_is_unknown_and_does_not_hide_the_others() -> None
 def test_faults_that_no_system_survives_excuse_the_system_and_not_the_test(
     checkers: list[Says], problems: list[ProblemKind], outcome: Outcome
 ) -> None:
-    found = judge(HISTORY, checkers, [Problem(kind, "") for kind in problems], safety_only=True)
+    found = check_history_and_decide_outcome(
+        HISTORY, checkers, [Problem(kind, "") for kind in problems], safety_only=True
+    )
     assert found.outcome == outcome
 
 
 def test_that_nobody_was_left_to_be_asked_is_no_finding_of_a_sweep() -> None:
     def shown(checkers: list[Says], *problems: ProblemKind) -> str | None:
-        results = judge(HISTORY, checkers, [Problem(kind, "") for kind in problems], safety_only=True)
+        results = check_history_and_decide_outcome(
+            HISTORY, checkers, [Problem(kind, "") for kind in problems], safety_only=True
+        )
         return compute_failure_signature(results, safety_only=True)
 
     assert shown([UNKNOWN], "crash", "recovery") is None
@@ -183,7 +189,7 @@ def test_what_a_checker_compiles_is_not_counted() -> None:
 
 
 def test_the_results_count_what_clients_did() -> None:
-    results = judge(HISTORY, [VALID], [])
+    results = check_history_and_decide_outcome(HISTORY, [VALID], [])
     assert results.operations == 2
     assert results.counts == {
         "read": {"ok": 1, "fail": 0, "info": 0, "open": 0},
@@ -193,9 +199,11 @@ def test_the_results_count_what_clients_did() -> None:
 
 
 def test_the_summary_names_the_weightiest_reason() -> None:
-    results = judge(HISTORY, [VALID, INVALID], [Problem("crash", "n1 ended on its own")])
+    results = check_history_and_decide_outcome(
+        HISTORY, [VALID, INVALID], [Problem("crash", "n1 ended on its own")]
+    )
     assert results.summary == "says: invalid"
-    results = judge(HISTORY, [VALID], [Problem("crash", "n1 ended on its own")])
+    results = check_history_and_decide_outcome(HISTORY, [VALID], [Problem("crash", "n1 ended on its own")])
     assert results.summary == "n1 ended on its own"
 
 
@@ -212,7 +220,7 @@ def test_a_missed_time_bound_is_withdrawn_only_for_the_problems_that_it_names(pr
     late = Verdict(
         checker="says", valid="invalid", summary="Late.", details={"excused by": ["crash", "crowded"]}
     )
-    results = judge(HISTORY, [Says(lambda: late)], [Problem(problem, "message")])
+    results = check_history_and_decide_outcome(HISTORY, [Says(lambda: late)], [Problem(problem, "message")])
     assert (results.verdicts[0].valid, results.outcome) == (valid, outcome)
     assert results.verdicts[0].summary.endswith("Late.")
 
@@ -220,7 +228,9 @@ def test_a_missed_time_bound_is_withdrawn_only_for_the_problems_that_it_names(pr
 def test_a_withdrawn_safety_verdict_does_not_pass_where_crashes_are_allowed():
     differs = Verdict(checker="says", valid="invalid", summary="Diverged.", details={"excused by": ["crash"]})
     assert (
-        judge(HISTORY, [Says(lambda: differs)], [Problem("crash", "n5")], safety_only=True).outcome
+        check_history_and_decide_outcome(
+            HISTORY, [Says(lambda: differs)], [Problem("crash", "n5")], safety_only=True
+        ).outcome
         == "unknown"
     )
 
@@ -242,7 +252,9 @@ def test_a_crash_does_not_excuse_a_bound_missed_long_before(operations, crashed_
     late = Verdict(
         checker="says", valid="invalid", summary="Late.", evidence=evidence, details={"excused by": ["crash"]}
     )
-    results = judge(HISTORY, [Says(lambda: late)], [Problem("crash", "n5", crashed_at)], safety_only)
+    results = check_history_and_decide_outcome(
+        HISTORY, [Says(lambda: late)], [Problem("crash", "n5", crashed_at)], safety_only
+    )
     assert results.verdicts[0].valid == valid
     assert (results.outcome == "invalid") == (valid == "invalid")
 
@@ -271,11 +283,15 @@ def make_history_with_broken_disk() -> History:
 @pytest.mark.parametrize(("at", "outcome"), [(1.0, "crashed"), (3.0, "crashed"), (10.5, "valid")])
 def test_a_broken_disk_excuses_no_earlier_crash(at, outcome):
     crash = Problem("crash", "n2 ended on its own", at)
-    results = judge(make_history_with_broken_disk(), [VALID, Faults(safety_only=True)], [crash], True)
+    results = check_history_and_decide_outcome(
+        make_history_with_broken_disk(), [VALID, FaultEffectiveness(safety_only=True)], [crash], True
+    )
     assert results.outcome == outcome
 
 
 def test_a_pass_says_that_only_safety_was_checked():
-    results = judge(make_history_with_broken_disk(), [VALID, Faults(safety_only=True)], [], True)
+    results = check_history_and_decide_outcome(
+        make_history_with_broken_disk(), [VALID, FaultEffectiveness(safety_only=True)], [], True
+    )
     assert results.outcome == "valid"
     assert "From 10.0 s on, only safety was checked" in results.summary

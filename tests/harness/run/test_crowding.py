@@ -38,7 +38,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, saturated_samples, settl
         return samples[-1]
 
     class Store(Memory):
-        def recovery_bound(self, options):
+        def get_max_recovery_seconds(self, options):
             return 0.1
 
         async def has_finished_recovering(self, cluster, options):

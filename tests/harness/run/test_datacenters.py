@@ -17,7 +17,7 @@ def parsed(*words: str) -> run_options.Options:
 
 def test_each_datacenter_has_as_many_nodes_and_servers() -> None:
     options = Options(NODES, servers=1, datacenters=3)
-    assert [options.datacenter(node) for node in NODES] == ["dc1", "dc1", "dc2", "dc2", "dc3", "dc3"]
+    assert [options.get_datacenter_of(node) for node in NODES] == ["dc1", "dc1", "dc2", "dc2", "dc3", "dc3"]
     assert [one.nodes for one in options.split_by_datacenter()] == [("n1", "n2"), ("n3", "n4"), ("n5", "n6")]
     assert options.restrict_to_datacenter_of("n4") == Options(("n3", "n4"), servers=1)
 

@@ -16,7 +16,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.execution.inspection import keep_cluster_running_for_inspection
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.verdict import Violation
@@ -62,7 +62,7 @@ def test_the_first_violation_ends_the_run_and_is_never_green(followed: Bench) ->
     assert problem.message.startswith("event 10") and problem.message.endswith("Something is wrong.")
     assert followed.observer.phases == ["setup", "main", "close"]
     assert len(history) < 150 and followed.world.closed
-    assert judge(history, (), [problem]).outcome == "invalid"
+    assert check_history_and_decide_outcome(history, (), [problem]).outcome == "invalid"
 
 
 def test_a_follower_sees_every_event_until_then_and_none_after(followed: Bench) -> None:
@@ -156,7 +156,7 @@ BROKEN = "event 7: Stale read: 1 was over."
 class House(MemoryCluster):
     """A cluster whose nodes have doors."""
 
-    def enter(self, node: str) -> str:
+    def build_shell_command(self, node: str) -> str:
         return f"open {node}"
 
 

@@ -39,7 +39,7 @@ def test_it_is_asked_when_the_fault_begins_and_again_until_it_is_over(
     answers = ["n1", "n1", "n1", None, "n2"]
 
     class Elects(Memory):
-        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
             return answers.pop(0) if len(answers) > 1 else answers[0]
 
     bench.change(system=Elects())
@@ -56,7 +56,7 @@ def test_a_question_that_hangs_is_asked_again(bench: Bench, monkeypatch: pytest.
     class Hangs(Memory):
         asked = 0
 
-        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
             self.asked += 1
             if self.asked == 3:
                 await asyncio.Event().wait()
@@ -73,7 +73,7 @@ def test_where_a_system_refuses_to_say_who_leads_another_node_is_hit(
     monkeypatch.setattr("splitbrain.nemesis.targets._LEADER_TIMEOUT_SECONDS", 0.1)
 
     class Electing(Memory):
-        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
             raise Refused("an election is under way")
 
     bench.change(system=Electing())
@@ -86,7 +86,7 @@ def test_where_a_system_refuses_to_say_who_leads_another_node_is_hit(
 
 def test_of_a_system_that_has_no_leader_nothing_is_said(bench: Bench) -> None:
     class Leaderless(Memory):
-        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
             return None
 
     bench.change(system=Leaderless())
@@ -98,7 +98,7 @@ def test_of_a_system_that_has_no_leader_nothing_is_said(bench: Bench) -> None:
 
 def test_an_adapter_that_raises_where_it_is_asked_is_not_hidden(bench: Bench) -> None:
     class Broken(Memory):
-        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
             raise KeyError("leader")
 
     bench.change(system=Broken())
@@ -110,10 +110,11 @@ def test_an_adapter_that_raises_where_it_is_asked_is_not_hidden(bench: Bench) ->
 
 def test_an_adapter_that_names_the_leader_by_its_address_is_told_so(bench: Bench) -> None:
     class Addresses(Memory):
-        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
             return "198.18.0.1"
 
     bench.change(system=Addresses())
     bench.damage("partition", generator=HALF_SECOND)
     result, _ = bench.drive()
-    assert "`leader` returned '198.18.0.1', not None or one of n1, n2" in result.problems[0].message
+    expected = "`fetch_leader_node` returned '198.18.0.1', not None or one of n1, n2"
+    assert expected in result.problems[0].message

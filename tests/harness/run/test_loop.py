@@ -429,9 +429,9 @@ def test_an_agent_that_ends_on_its_own_is_a_crash(bench: Bench) -> None:
 def test_a_crash_quotes_the_process_that_crashed_and_not_its_successor(bench: Bench) -> None:
     def crash(environment: Environment) -> None:
         cluster: Any = environment.cluster
-        cluster.log("n1").write_text("out of memory\n")
+        cluster.get_log_path("n1").write_text("out of memory\n")
         cluster.crash("n1", "exit status 1")
-        cluster.log("n1").write_text("out of memory\nready\n")
+        cluster.get_log_path("n1").write_text("out of memory\nready\n")
         cluster._running.add("n1")
 
     bench.change(nemesis=faulty(crash))
@@ -486,7 +486,7 @@ def test_a_node_that_stays_silent_after_the_heal_is_no_recovery(bench: Bench) ->
             raise Refused("still recovering")
 
     class Quick(MemorySystem):
-        def recovery_bound(self, options: Options) -> float:
+        def get_max_recovery_seconds(self, options: Options) -> float:
             return 0.3
 
     bench.change(system=Quick())
@@ -508,7 +508,7 @@ def test_that_no_node_serves_any_more_is_told_with_its_time(bench: Bench) -> Non
         killed = True
 
     class Quick(MemorySystem):
-        def recovery_bound(self, options: Options) -> float:
+        def get_max_recovery_seconds(self, options: Options) -> float:
             return 0.1
 
     bench.change(system=Quick(), nemesis=faulty(kill, Operation("damage", time=int(0.1e9))))
@@ -677,7 +677,7 @@ def test_an_info_records_what_the_client_had_received(bench):
 
     bench.workload.perform = perform
     bench.change(time_limit=0.05)
-    bench.test.system.recovery_bound = lambda options: 0.0
+    bench.test.system.get_max_recovery_seconds = lambda options: 0.0
     _, history = bench.drive()
     values = [op.value for op in history.ops if op.type == "info" and op.error == "no acknowledgement"]
     assert values and all(value == {"received": 0} for value in values)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class Quick(Memory):
     """Recovers within half a second."""
 
-    def recovery_bound(self, options: Options) -> float:
+    def get_max_recovery_seconds(self, options: Options) -> float:
         return 0.5
 
 
@@ -71,7 +71,7 @@ def test_copies_have_as_long_as_the_system_promises_and_not_as_long_as_a_fault(
     class Slow(Memory):
         equal_at: float | None = None
 
-        def recovery_bound(self, options: Options) -> float:
+        def get_max_recovery_seconds(self, options: Options) -> float:
             return 30.0
 
         async def read_local_replica(

@@ -11,10 +11,10 @@ import pytest
 
 from splitbrain.checkers.leases import Leases
 from splitbrain.harness import assembly
-from splitbrain.harness.execution import execute
+from splitbrain.harness.execution import execute_run
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
-from splitbrain.harness.run.checking import judge, needs_normal_speed
+from splitbrain.harness.run.checking import check_history_and_decide_outcome, needs_normal_speed
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.speed import list_speed_problems
 from splitbrain.harness.store import Results
@@ -47,7 +47,7 @@ class Fixed:
 
 def judge_at(speed: int, verdicts: list[Verdict], kinds: list[Any], safety_only: bool = False) -> Results:
     problems = [*(Problem(kind, kind) for kind in kinds), *list_speed_problems(speed)]
-    return judge(History([]), map(Fixed, verdicts), problems, safety_only)
+    return check_history_and_decide_outcome(History([]), map(Fixed, verdicts), problems, safety_only)
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,9 @@ def test_a_write_that_may_only_be_late_is_not_called_lost(reads: str, outcome: s
     options = parse_options(["--world=netns", "--speed=10", f"--reads={reads}"])
     test = assembly.build_test(resolve.build_test_record(options, "set", "none"))
     checker = assembly._add_common_checkers(test, [Fixed(UNSAFE)])[0]
-    assert judge(History([]), [checker], list_speed_problems(10)).outcome == outcome
+    assert (
+        check_history_and_decide_outcome(History([]), [checker], list_speed_problems(10)).outcome == outcome
+    )
 
 
 @pytest.mark.parametrize(
@@ -123,7 +125,9 @@ def test_a_violation_that_lateness_cannot_explain_counts(words, kind):
     test = assembly.build_test(resolve.build_test_record(options, "set", "none"))
     verdict = Verdict(checker="set", valid="invalid", summary="", evidence=[Evidence(summary="", kind=kind)])
     checker = assembly._add_common_checkers(test, [Fixed(verdict)])[0]
-    assert judge(History([]), [checker], list_speed_problems(10)).outcome == "invalid"
+    assert (
+        check_history_and_decide_outcome(History([]), [checker], list_speed_problems(10)).outcome == "invalid"
+    )
 
 
 def test_an_early_expiry_is_confirmed_at_normal_speed():
@@ -137,12 +141,14 @@ def test_an_early_expiry_is_confirmed_at_normal_speed():
     for seconds, f, key, value, result in calls:
         ops.append(Op(len(ops), int(seconds * 1e9), "invoke", 0, f, key, value))
         ops.append(Op(len(ops), int(seconds * 1e9) + 1, "ok", 0, f, key, result))
-    assert judge(History(ops), [Leases()], []).outcome == "invalid"
-    assert needs_normal_speed(judge(History(ops), [Leases()], list_speed_problems(10)))
+    assert check_history_and_decide_outcome(History(ops), [Leases()], []).outcome == "invalid"
+    assert needs_normal_speed(
+        check_history_and_decide_outcome(History(ops), [Leases()], list_speed_problems(10))
+    )
 
 
 def test_a_world_that_cannot_run_faster_has_missed_no_time_bound(tmp_path):
     record = resolve.build_test_record(parse_options(["--world=netns", "--speed=10"]), "set", "none")
-    _, results = execute(record, assembly.build_test(record), Memory(), tmp_path, io.StringIO())
+    _, results = execute_run(record, assembly.build_test(record), Memory(), tmp_path, io.StringIO())
     assert (results.outcome, "cannot run faster" in results.summary) == ("setup failed", True)
     assert not needs_normal_speed(results)

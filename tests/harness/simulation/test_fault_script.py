@@ -15,7 +15,7 @@ from splitbrain.harness.hunt.script_extraction import extract_steps, find_first_
 from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.candidates import get_script, keep_faults, list_variants
+from splitbrain.harness.simulation.candidates import get_script, list_variants, select_steps_of_faults
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.simulation.scenario import (
     BrokenScenario,
@@ -208,8 +208,8 @@ def test_a_fault_keeps_its_length_when_an_overlapping_one_is_dropped() -> None:
         ScriptStep(1.0, "stop-kill"),
         ScriptStep(1.0, "stop-pause"),
     ]
-    assert keep_faults(steps, [0]) == [steps[0], ScriptStep(2.0, "stop-kill")]
-    assert keep_faults(steps, [1]) == [steps[1], ScriptStep(2.0, "stop-pause")]
+    assert select_steps_of_faults(steps, [0]) == [steps[0], ScriptStep(2.0, "stop-kill")]
+    assert select_steps_of_faults(steps, [1]) == [steps[1], ScriptStep(2.0, "stop-pause")]
 
 
 def test_a_kill_at_a_held_call_is_a_valid_variant_of_a_kill() -> None:

@@ -157,7 +157,7 @@ def test_every_trial_is_counted_for_the_candidate_that_was_chosen() -> None:
 
 
 def test_the_first_trial_has_only_the_fault_before_the_anomaly() -> None:
-    first = ScriptSearch(list_first_candidates(BASE, RUN, AFTER_THE_KILL)).choose()
+    first = ScriptSearch(list_first_candidates(BASE, RUN, AFTER_THE_KILL)).choose_next_script()
     assert first is not None
     assert [step.f for step in get_script(first).steps] == ["start-kill", "stop-kill"]
 

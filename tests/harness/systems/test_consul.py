@@ -13,13 +13,13 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul import Consul
 from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.http import Answer
+from splitbrain.harness.systems.http import HttpResponse
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.impl.server.rate_limits import RETRY_LATER
 
 THREE = Options(("n1", "n2", "n3"), 3)
 TWO_DATACENTERS = Options(("n1", "n2"), 1, datacenters=2)
-NO_SERVERS = Answer(500, {}, b"No known Consul servers")
+NO_SERVERS = HttpResponse(500, {}, b"No known Consul servers")
 
 
 def client(system, *answers):
@@ -29,7 +29,7 @@ def client(system, *answers):
 
 
 def ok(body):
-    return Answer(200, {}, body)
+    return HttpResponse(200, {}, body)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def ok(body):
 )
 def test_only_an_error_that_proves_it_is_a_refusal(status, text, meaning):
     with pytest.raises(meaning):
-        check_response(Answer(status, {}, text.encode()))
+        check_response(HttpResponse(status, {}, text.encode()))
 
 
 @pytest.mark.parametrize(("system", "meaning"), [(Consul(), Indeterminate), (Proconsul(), Refused)])
@@ -56,9 +56,9 @@ def test_consul_may_have_resent_an_event_or_a_renewal_but_no_write(system, meani
     kv = client(system, NO_SERVERS, NO_SERVERS, NO_SERVERS)
     kv._leases["office"] = "session", 1
     with pytest.raises(meaning):
-        asyncio.run(kv.fire("e1"))
+        asyncio.run(kv.fire_event("e1"))
     with pytest.raises(meaning):
-        asyncio.run(kv.lead("office", 2.0))
+        asyncio.run(kv.claim_leadership("office", 2.0))
     with pytest.raises(Refused):
         asyncio.run(kv.write("key", 1))
 
@@ -67,8 +67,8 @@ def test_a_refused_leave_is_not_taken_for_done_by_the_next():
     kv = client(Proconsul(), NO_SERVERS, ok(b"true"))
     kv._leases["places"] = "session", 0
     with pytest.raises(Refused):
-        asyncio.run(kv.leave("places"))
-    asyncio.run(kv.leave("places"))
+        asyncio.run(kv.release_semaphore_slot("places"))
+    asyncio.run(kv.release_semaphore_slot("places"))
     assert [call.args[1] for call in kv._client.request.await_args_list] == [
         "/v1/session/destroy/session"
     ] * 2
@@ -83,7 +83,7 @@ def test_a_revocation_counts_only_once_a_consistent_read_confirms_it():
 
 def test_a_leader_of_consul_relies_on_the_ttl_alone():
     kv = client(Consul(), ok(b"true"), ok(b'{"ID":"s"}'), ok(b"true"), ok(b'[{"Session":"s","LockIndex":4}]'))
-    assert asyncio.run(kv.lead("office", 2.0)) == 4
+    assert asyncio.run(kv.claim_leadership("office", 2.0)) == 4
     assert b'"NodeChecks":[]' in kv._client.request.await_args_list[1].args[2]
 
 
@@ -115,16 +115,24 @@ def test_consul_promises_no_more_than_its_documentation():
 def test_slower_raft_timing_stretches_the_bounds():
     default, slow = replace(THREE, reads="default"), 'performance={"raft_multiplier":4}'
     system = Proconsul()
-    assert (system.promises(default)["register"].staleness, system.recovery_bound(default)) == (1.5, 10)
+    assert (system.promises(default)["register"].staleness, system.get_max_recovery_seconds(default)) == (
+        1.5,
+        10,
+    )
     for options in (replace(default, extra=dict([slow.split("=")])), replace(default, upgrade_to=(slow,))):
-        assert (system.promises(options)["register"].staleness, system.recovery_bound(options)) == (3, 40)
+        assert (system.promises(options)["register"].staleness, system.get_max_recovery_seconds(options)) == (
+            3,
+            40,
+        )
     assert system.promises(replace(default, adopted=True))["register"].staleness == 6
 
 
 @pytest.mark.parametrize("system", [Consul(), Proconsul()])
 def test_gossip_settings_reach_the_agent_and_void_the_bounds(system):
     options = replace(THREE, extra={"gossip_lan": '{"probe_interval":"9s","gossip_nodes":1}'})
-    pool = system._build_config(SimpleNamespace(address=str, home=str), options, "n1")["gossip_lan"]
+    pool = system._build_config(SimpleNamespace(address=str, get_home_directory=str), options, "n1")[
+        "gossip_lan"
+    ]
     assert (pool["probe_interval"], pool["gossip_nodes"], pool["suspicion_mult"]) == ("9s", 1, 5)
     assert system.promises(THREE).keys() - system.promises(options).keys() == {"gossip", "events", "services"}
 
@@ -140,4 +148,4 @@ def test_a_log_store_is_refused_before_consul_had_a_choice(version, message):
 
 def test_consul_has_time_to_learn_the_address_of_a_moved_leader():
     """Gossip refuses the address for 30 s after the old one is dead, and repeats it only every 30 s."""
-    assert Consul().recovery_bound(THREE) >= Consul().membership_bounds(THREE).detect + 60
+    assert Consul().get_max_recovery_seconds(THREE) >= Consul().membership_bounds(THREE).detect + 60

@@ -15,7 +15,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd import Etcd, EtcdKV
 from splitbrain.harness.systems.etcd_watch import WatchStream
-from splitbrain.harness.systems.http import Answer
+from splitbrain.harness.systems.http import HttpResponse
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.netns.cluster import Netns
@@ -61,7 +61,11 @@ def test_the_gateway_omits_an_empty_value() -> None:
 
 @pytest.mark.parametrize("error", [b"user name is empty", b"user name not found"])
 def test_a_request_that_was_rejected_for_lack_of_a_token_is_repeated_after_a_login(error):
-    responses = [Answer(400, {}, error), Answer(200, {}, b'{"token": "t"}'), Answer(200, {}, b"{}")]
+    responses = [
+        HttpResponse(400, {}, error),
+        HttpResponse(200, {}, b'{"token": "t"}'),
+        HttpResponse(200, {}, b"{}"),
+    ]
     client = SimpleNamespace(request=AsyncMock(side_effect=responses))
     asyncio.run(EtcdKV(client, serializable=False, tokens={}).remove_user("u"))
     _, path, _, headers = client.request.await_args.args
@@ -69,7 +73,7 @@ def test_a_request_that_was_rejected_for_lack_of_a_token_is_repeated_after_a_log
 
 
 def test_a_client_of_an_adopted_store_does_not_log_in():
-    client = SimpleNamespace(request=AsyncMock(return_value=Answer(400, {}, b"user name is empty")))
+    client = SimpleNamespace(request=AsyncMock(return_value=HttpResponse(400, {}, b"user name is empty")))
     with pytest.raises(Refused, match="user name is empty"):
         asyncio.run(EtcdKV(client, serializable=False).write("k", 1))
     assert client.request.await_count == 1
@@ -92,19 +96,19 @@ def test_a_watch_joins_the_pieces_of_a_response_and_is_refused_when_it_ends(end)
 
 async def use_revisions(kv):
     async def receive():
-        while not (notifications := await kv.notifications(1.0)):
+        while not (notifications := await kv.receive_notifications(1.0)):
             pass
         return notifications
 
     start = await kv.subscribe("k/", True, None)
-    assert await kv.change({"k/a": 1, "k/b": 2, "k/c": None}) == (start + 1, ["k/a", "k/b"])
+    assert await kv.write_at_new_revision({"k/a": 1, "k/b": 2, "k/c": None}) == (start + 1, ["k/a", "k/b"])
     assert await receive() == [{"events": [[start + 1, "k/a", 1], [start + 1, "k/b", 2]]}]
     await kv.request_progress()
     assert await receive() == [{"progress": start + 1}]
 
-    assert await kv.change({"k/a": None}) == (start + 2, ["k/a"])
-    assert await kv.change({"k/a": None}) == (start + 2, [])
-    assert await kv.change({"k/b": 3}) == (start + 3, ["k/b"])
+    assert await kv.write_at_new_revision({"k/a": None}) == (start + 2, ["k/a"])
+    assert await kv.write_at_new_revision({"k/a": None}) == (start + 2, [])
+    assert await kv.write_at_new_revision({"k/b": 3}) == (start + 3, ["k/b"])
     assert await kv.read_at("k/", start + 2) == (start + 3, {"k/b": (2, start + 1)})
     await kv.subscribe("k/a", False, start + 2)
     assert await receive() == [{"events": [[start + 2, "k/a", None, [1, start + 1]]]}]
@@ -116,7 +120,7 @@ async def use_revisions(kv):
     await kv.subscribe("k/", True, start + 1)
     assert await receive() == [{"oldest": start + 3}]
 
-    await kv.change({"k/c": 4})
+    await kv.write_at_new_revision({"k/c": 4})
     assert await kv.read_page("k/", None, 1) == (start + 4, {"k/b": (3, start + 3)}, 2)
     assert await kv.delete_prefix("k/") == (start + 5, ["k/b", "k/c"])
 

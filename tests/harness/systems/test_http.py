@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.http import ANSWER_BYTES_MAX, HEAD_BYTES_MAX, Answer, HttpClient
+from splitbrain.harness.systems.http import ANSWER_BYTES_MAX, HEAD_BYTES_MAX, HttpClient, HttpResponse
 from splitbrain.harness.worlds import Cluster
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
@@ -76,7 +76,7 @@ class Server:
             peer.end()
         return peer, peer.protocol
 
-    async def ask(self, method: str = "GET", body: bytes = b"") -> tuple[asyncio.Task[Answer], Peer]:
+    async def ask(self, method: str = "GET", body: bytes = b"") -> tuple[asyncio.Task[HttpResponse], Peer]:
         """A request that has come to the server, and the connection on which it did."""
         task = asyncio.create_task(self.client.request(method, "/v1/kv/a?raw", body))
         await asyncio.sleep(0)
@@ -113,19 +113,22 @@ def test_a_path_that_is_not_encoded_is_a_bug_and_not_sent(path: str) -> None:
 
 
 ANSWERS = {
-    "with a length": (OK, Answer(200, {"content-length": "2"}, b"hi")),
-    "without a body": (b"HTTP/1.1 204 No Content\r\nX-Index: 7\r\n\r\n", Answer(204, {"x-index": "7"}, b"")),
+    "with a length": (OK, HttpResponse(200, {"content-length": "2"}, b"hi")),
+    "without a body": (
+        b"HTTP/1.1 204 No Content\r\nX-Index: 7\r\n\r\n",
+        HttpResponse(204, {"x-index": "7"}, b""),
+    ),
     "in chunks, with a trailer": (
         b"HTTP/1.1 404 No\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nh\r\n1\r\ni\r\n0\r\nX-T: 1\r\n\r\n",
-        Answer(404, {"transfer-encoding": "chunked"}, b"hi"),
+        HttpResponse(404, {"transfer-encoding": "chunked"}, b"hi"),
     ),
     "after a provisional one": (
         b"HTTP/1.1 100 Continue\r\nX-P: 1\r\n\r\n" + OK,
-        Answer(200, {"content-length": "2"}, b"hi"),
+        HttpResponse(200, {"content-length": "2"}, b"hi"),
     ),
     "with a header twice": (
         b"HTTP/1.1 200 OK\r\nA: 1\r\na: 2\r\nContent-Length: 0\r\n\r\n",
-        Answer(200, {"a": "1, 2", "content-length": "0"}, b""),
+        HttpResponse(200, {"a": "1, 2", "content-length": "0"}, b""),
     ),
 }
 
@@ -171,7 +174,7 @@ def test_a_body_without_a_length_ends_with_the_connection() -> None:
         peer.say(b"HTTP/1.0 200 OK\r\n\r\nh")
         peer.say(b"i")
         peer.end()
-        assert await task == Answer(200, {}, b"hi")
+        assert await task == HttpResponse(200, {}, b"hi")
         task, peer = await server.ask()
         peer.say(b"HTTP/1.0 200 OK\r\n\r\nh")
         peer.reset()

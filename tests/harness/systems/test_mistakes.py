@@ -63,7 +63,7 @@ class Store(System):
     async def open_key_value_client(self, cluster, options, node):
         return Client(*await open_stream(cluster, node, 7000))
 
-    def recovery_bound(self, options):
+    def get_max_recovery_seconds(self, options):
         return 5.0
 
 class Client:
@@ -116,8 +116,8 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
             id="a library that is not installed",
         ),
         pytest.param(
-            "    def recovery_bound", "    def recovery_bond",
-            r"system 'mine:Store' lacks recovery_bound: splitbrain.System documents each method",
+            "    def get_max_recovery_seconds", "    def get_max_recovry_seconds",
+            r"system 'mine:Store' lacks get_max_recovery_seconds: splitbrain.System documents each method",
             id="a method that is misspelt",
         ),
         pytest.param(
@@ -174,7 +174,7 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         pytest.param(
             "Client(*await open_stream(cluster, node, 7000))",
             "Client(*await __import__('asyncio').open_connection(cluster.address(node), 7000))",
-            r"198\.18\.0\.1 is an address of the cluster's own network.*cluster\.client",
+            r"198\.18\.0\.1 is an address of the cluster's own network.*cluster\.create_client_in_network",
             id="a client that dials from outside",
         ),
         pytest.param(
@@ -184,7 +184,8 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             "async def scan(self, prefix):\n        return await", "def scan(self, prefix):\n        return",
-            r"`scan` of Client is not `async def`: create a blocking client with `await cluster\.client",
+            r"`scan` of Client is not `async def`: create a blocking client "
+            r"with `await cluster\.create_client_in_network",
             id="a client that blocks",
         ),
         pytest.param(
@@ -200,7 +201,7 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             "Client(*await open_stream(cluster, node, 7000))",
-            "await cluster.client(lambda: None)",
+            "await cluster.create_client_in_network(lambda: None)",
             r"<lambda> cannot be made inside the cluster: .* a class or function of a module",
             id="a client that cannot be imported",
         ),

@@ -136,7 +136,7 @@ def test_a_transaction_survives_each_operation_and_the_loss_of_a_disk(tmp_path, 
 
         async def operate(operation):
             await system.perform_maintenance_operation(
-                cluster, options, await system.leader(cluster, options), operation
+                cluster, options, await system.fetch_leader_node(cluster, options), operation
             )
 
         await wait_until(partial(succeeds, write))

@@ -125,7 +125,7 @@ def test_recovery_from_a_power_cut_is_promised_only_with_every_write_synced():
 
 def test_a_stream_that_cannot_be_placed_yet_is_created_again():
     client = AsyncMock(create_streams=AsyncMock(side_effect=[Refused("no suitable peers"), {"name": "log"}]))
-    cluster = SimpleNamespace(client=AsyncMock(return_value=client), address=str)
+    cluster = SimpleNamespace(create_client_in_network=AsyncMock(return_value=client), address=str)
     assert asyncio.run(Nats()._create_streams(cluster, with_settings(), {})) == {"name": "log"}
 
 
@@ -139,7 +139,7 @@ def admin_of(monkeypatch, followers, last_seqs):
         return {"status": "ok", "account_details": [{"stream_detail": [log]}]}
 
     monkeypatch.setattr(nats_admin, "fetch_monitoring_data", monitor)
-    return nats_admin.NatsAdmin(SimpleNamespace(running=lambda _: True), with_settings())
+    return nats_admin.NatsAdmin(SimpleNamespace(is_process_running=lambda _: True), with_settings())
 
 
 def test_only_the_peers_of_a_stream_are_compared(monkeypatch):

@@ -81,7 +81,7 @@ def test_a_write_survives_each_operation(tmp_path):
         kv = await system.open_key_value_client(cluster, options, "n3")
         await kv.write("x", 1)
         await kv.close()
-        first = await system.leader(cluster, options)
+        first = await system.fetch_leader_node(cluster, options)
         (standby,) = {"n1", "n2"} - {first}
 
         async def is_accepted(node, operation):
@@ -94,9 +94,9 @@ def test_a_write_survives_each_operation(tmp_path):
         for operation in ("reload", "reinitialize", "restart", "checkpoint", "switchover"):
             await wait_until(partial(is_accepted, standby, operation))
         await wait_until(partial(system.has_finished_recovering, cluster, options))
-        assert await system.leader(cluster, options) == standby
+        assert await system.fetch_leader_node(cluster, options) == standby
         assert await agreed_copy(system, cluster, options) == {"x": 1}
-        assert cluster.log(standby).read_text().count("replica has been created using clone") == 2
+        assert cluster.get_log_path(standby).read_text().count("replica has been created using clone") == 2
 
     run_on(system, options, tmp_path, use)
 
@@ -104,4 +104,4 @@ def test_a_write_survives_each_operation(tmp_path):
 def test_faults_outlast_the_ttl_that_patroni_really_uses() -> None:
     """Since 3.2 Patroni replaces values that break these rules (its `config.py`)."""
     assert TTL >= 20 and RETRY >= 3 and 1 <= PERIOD <= TTL - 2 * RETRY
-    assert Patroni().fault_seconds(OPTIONS) > TTL + PERIOD
+    assert Patroni().get_fault_duration_seconds(OPTIONS) > TTL + PERIOD

@@ -140,7 +140,7 @@ def test_writes_of_each_kind_survive_maintenance_and_reach_the_standby(tmp_path)
             await system.perform_maintenance_operation(cluster, options, "n2", "vacuum")
         lists = dict.fromkeys(("upsert", "update-insert", "savepoint"), [1, 2])  # noqa: RUF024
         assert await agreed_copy(system, cluster, options) == {"sum": 9, **lists}
-        log = cluster.log("n1").read_text()
+        log = cluster.get_log_path("n1").read_text()
         assert [text for text in system.search_space.moments.values() if text not in log] == []
 
     run_on(system, options, tmp_path, use)

@@ -71,18 +71,22 @@ def test_a_lone_node_serves_each_request_and_restarts_from_its_dump(tmp_path):
 
     async def use(cluster):
         async def has_logged(text):
-            return text in cluster.log("n1").read_text()
+            return text in cluster.get_log_path("n1").read_text()
 
         kv = await SYSTEM.open_key_value_client(cluster, options, "n1")
         assert [await kv.cas("x", None, 1), await kv.cas("x", 2, 3), await kv.read("x")] == [True, False, 1]
-        assert await kv.perform([["append", "l", 1], ["r", "l", None]]) == [
+        assert await kv.execute_one_shot_transaction([["append", "l", 1], ["r", "l", None]]) == [
             ["append", "l", 1],
             ["r", "l", [1]],
         ]
         await SYSTEM.perform_maintenance_operation(cluster, options, "n1", "compaction")
         await wait_until(partial(has_logged, SYSTEM.search_space.moments["compaction"]))
         await kv.add("n", 2)
-        assert [await kv.generate("n"), await kv.count("n"), await kv.scan("l")] == [3, 3, {"l": [1]}]
+        assert [await kv.generate_unique_id("n"), await kv.read_counter_value("n"), await kv.scan("l")] == [
+            3,
+            3,
+            {"l": [1]},
+        ]
         await kv.close()
         await cluster.kill("n1")
         await SYSTEM.start(cluster, options, "n1")
@@ -114,7 +118,7 @@ def test_a_node_without_its_disk_joins_again_and_can_lead(tmp_path):
         await SYSTEM.remove_and_wipe_node(cluster, options, "n3")
         await SYSTEM.start(cluster, options, "n3")
         await wait_until(partial(SYSTEM.are_all_servers_members, cluster, options))
-        assert SYSTEM.search_space.events["a node was replaced"] in cluster.log("n3").read_text()
+        assert SYSTEM.search_space.events["a node was replaced"] in cluster.get_log_path("n3").read_text()
         assert await agreed_copy(SYSTEM, cluster, options) == {"x": 1}
         await wait_until(leads)
 

@@ -59,7 +59,7 @@ async def boot_and_cut_power(cluster, start):
     """Await `start`, cut the power once the script has written its files, and return what it printed."""
 
     def list_boots():
-        log = cluster.log("n1")
+        log = cluster.get_log_path("n1")
         lines = log.read_text().split("\n")[:-1] if log.exists() else []
         return [line.removeprefix("booted: ") for line in lines if line.startswith("booted: ")]
 
@@ -134,7 +134,7 @@ def test_a_new_quorum_queue_survives_and_a_broker_without_it_has_not_settled(tmp
         await restart(cluster)
         await wait_until(partial(system.has_finished_recovering, cluster, options))
         remove = 'cd "$0"/data/*/quorum/*/2F_LOG* && rm config && sync .'
-        (await cluster.run("n1", ["sh", "-c", remove, cluster.home("n1")])).check()
+        (await cluster.run("n1", ["sh", "-c", remove, cluster.get_home_directory("n1")])).check()
         await restart(cluster)
         assert not await system.has_finished_recovering(cluster, options)
 

@@ -112,7 +112,7 @@ def test_a_lock_is_nobodys_whose_session_ends_meanwhile() -> None:
 def test_who_has_an_older_token_than_the_last_to_write_is_refused() -> None:
     kv, _ = client((b"9", stat()))
     with pytest.raises(Refused, match="later holder"):
-        kv.use("l", 5)
+        kv.write_under_lock("l", 5)
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,9 @@ def test_settings_are_looked_up_in_the_jar_of_the_release(tmp_path: Path) -> Non
 
 def test_the_recovery_bound_follows_the_timeouts() -> None:
     slow = Options(NODES, servers=3, extra={"tickTime": "2000"})
-    assert ZooKeeper().recovery_bound(slow) > 5 * ZooKeeper().recovery_bound(Options(NODES, servers=3))
+    assert ZooKeeper().get_max_recovery_seconds(slow) > 5 * ZooKeeper().get_max_recovery_seconds(
+        Options(NODES, servers=3)
+    )
 
 
 def transacting(*responses: Any, results: list[Any]) -> tuple[ZooKeeperKV, Mock]:

@@ -25,6 +25,8 @@ print(nodes[0]["Node"], socket.inet_aton("127.0.0.1") in dns.recv(512))
 async def check_encryption_dns_and_filters(cluster):
     key = base64.b64encode(bytes(32)).decode()
     agent = ["-m", "splitbrain.impl", "agent", "-dev", "-node=one", "-bind=127.0.0.1", f"-encrypt={key}"]
-    await cluster.start("n1", [*cluster.python("n1"), *agent], {})
-    done = await cluster.run("n1", [*cluster.python("n1"), "-S", "-c", CLIENT], timeout=60)
-    assert done.stdout == b"one True\n", cluster.log("n1").read_text()[-2000:] + done.stderr.decode()[-300:]
+    await cluster.start("n1", [*cluster.get_python_command("n1"), *agent], {})
+    done = await cluster.run("n1", [*cluster.get_python_command("n1"), "-S", "-c", CLIENT], timeout=60)
+    assert done.stdout == b"one True\n", (
+        cluster.get_log_path("n1").read_text()[-2000:] + done.stderr.decode()[-300:]
+    )

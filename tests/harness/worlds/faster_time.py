@@ -21,8 +21,8 @@ async def check_faster_time(cluster: Cluster) -> None:
     await cluster.set_speed(speed)
     for node, user in (("n1", None), ("n2", "nobody")):
         earliest_ns = speed.to_cluster_ns(time.time_ns()) + 60 * 10**9
-        done = await cluster.run(node, [*cluster.python(node), "-c", SLEEP], 50, user)
+        done = await cluster.run(node, [*cluster.get_python_command(node), "-c", SLEEP], 50, user)
         assert earliest_ns <= int(done.check().stdout) <= speed.to_cluster_ns(time.time_ns())
     for at in (None, "n1"):
-        event = await cluster.client(threading.Event, at=at)
+        event = await cluster.create_client_in_network(threading.Event, at=at)
         assert await asyncio.wait_for(event.wait(60), 50) is False

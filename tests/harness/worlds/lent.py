@@ -35,11 +35,11 @@ class Lent:
                 await self._cluster.set_clock(node, NO_SKEW)
             await self._cluster.kill(node)
             if "full disk" in self._cluster.capabilities:
-                await self._cluster.set_disk(node, "ordinary")
+                await self._cluster.set_disk_condition(node, "ordinary")
             await self._cluster.wipe(node)  # which first takes out a disk that is mounted there
-            home = self._cluster.home(node)
+            home = self._cluster.get_home_directory(node)
             await self._cluster.run(node, ["sh", "-c", f"rm -rf {home}/* && mkdir {home}/data"])
-            self._cluster.log(node).unlink(missing_ok=True)
+            self._cluster.get_log_path(node).unlink(missing_ok=True)
         self._cluster.exits.clear()
         self._cluster._subscribers.clear()
 

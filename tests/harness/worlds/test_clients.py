@@ -170,10 +170,10 @@ def test_after_the_process_of_clients_has_ended_the_next_client_gets_another(tmp
     async def main() -> None:
         cluster = await Netns().open(("n1",), tmp_path)
         try:
-            client = await cluster.client(odd.Blocking)
+            client = await cluster.create_client_in_network(odd.Blocking)
             with pytest.raises(ClientError, match="the client process has exited"):
                 await client.ends_its_process()
-            assert await (await cluster.client(odd.Blocking)).threads()
+            assert await (await cluster.create_client_in_network(odd.Blocking)).threads()
         finally:
             await cluster.close()
 

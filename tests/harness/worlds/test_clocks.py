@@ -59,7 +59,7 @@ def test_a_script_that_runs_already_has_it_too_also_after_a_pause(tmp_path: Path
     async def body(cluster: NetnsCluster) -> None:
         async def says(hours: int) -> None:
             deadline = time.monotonic() + SECONDS
-            while (told := _hours_off(cluster.log("n1"))) != hours:
+            while (told := _hours_off(cluster.get_log_path("n1"))) != hours:
                 assert time.monotonic() < deadline, told
                 await asyncio.sleep(0.01)
 
@@ -101,7 +101,7 @@ def test_a_wait_until_a_time_of_day_ends_by_the_nodes_clock(who: str, tmp_path: 
     async def body(cluster: NetnsCluster) -> None:
         async def said(count: int) -> list[str]:
             deadline = time.monotonic() + SECONDS
-            while (text := cluster.log("n1").read_text()).count("\n") < count:
+            while (text := cluster.get_log_path("n1").read_text()).count("\n") < count:
                 assert time.monotonic() < deadline, text
                 await asyncio.sleep(0.01)
             return text.splitlines()
@@ -142,7 +142,7 @@ class Off(Netns):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("check", conformance.checks_of(Netns()), ids=str)
+@pytest.mark.parametrize("check", conformance.list_applicable_checks(Netns()), ids=str)
 def test_a_node_whose_clock_is_off_keeps_every_other_promise(
     check: conformance.Check, tmp_path: Path
 ) -> None:
@@ -191,7 +191,7 @@ def test_a_process_is_told_what_the_skew_says(sleeper: int, skew: Skew) -> None:
         since_ns = time.time_ns() - age_ns
         vdso.patch(sleeper, skew, since_ns)
         told_ns, true_ns = vdso.read_time(sleeper)
-        if abs(told_ns - true_ns - skew.offset_ns_at(true_ns - since_ns)) < 1_000_000:
+        if abs(told_ns - true_ns - skew.compute_offset_ns(true_ns - since_ns)) < 1_000_000:
             return
     pytest.fail("it is told something else")
 

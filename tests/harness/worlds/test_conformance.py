@@ -83,7 +83,7 @@ def forgets_data_at_a_start(cluster: NetnsCluster) -> None:
     start = cluster.start
 
     async def broken(node: str, argv: Sequence[str], env: Any, user: str | None = None) -> None:
-        await cluster.run(node, ["find", f"{cluster.home(node)}/data", "-type", "f", "-delete"])
+        await cluster.run(node, ["find", f"{cluster.get_home_directory(node)}/data", "-type", "f", "-delete"])
         await start(node, argv, env)
 
     cluster.start = broken  # type: ignore[method-assign]
@@ -134,7 +134,7 @@ def test_a_world_is_only_asked_for_what_it_says_it_can_do_and_must_refuse_the_re
     async def refuse(links: Iterable[Link]) -> None:
         raise SetupError("this world cannot cut")
 
-    checks = {check.name: check for check in conformance.checks_of(WithoutCuts())}
+    checks = {check.name: check for check in conformance.list_applicable_checks(WithoutCuts())}
     assert "a_heal_makes_every_link_whole" not in checks
     assert "data_survives_a_kill" in checks
     truthful = checks["a_world_does_what_it_says_and_refuses_the_rest"]

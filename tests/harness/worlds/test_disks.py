@@ -58,7 +58,11 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
 
 @pytest.mark.parametrize(
     "check",
-    [one for one in conformance.checks_of(Netns(), DISK_CAPABILITIES) if one.needs & DISK_CAPABILITIES],
+    [
+        one
+        for one in conformance.list_applicable_checks(Netns(), DISK_CAPABILITIES)
+        if one.needs & DISK_CAPABILITIES
+    ],
     ids=str,
 )
 def test_it_conforms(
@@ -353,12 +357,12 @@ def test_redis_refuses_writes_on_a_full_disk_and_takes_them_again_when_there_is_
     async def body(server: Redis) -> None:
         await server.start()
         await server.write("before")
-        await server.cluster.set_disk("n1", "full")
+        await server.cluster.set_disk_condition("n1", "full")
         async with asyncio.timeout(30):
             while "No space left on device" not in (answer := (await server.ask("SET key value"))[0]):
                 assert answer == "+OK", "there was a little room left, and then none"
         assert await server.ask("GET before-1") == ["$5"]
-        await server.cluster.set_disk("n1", "ordinary")
+        await server.cluster.set_disk_condition("n1", "ordinary")
         async with asyncio.timeout(30):
             while True:
                 if await server.ask("SET key value") == ["+OK"]:
@@ -376,4 +380,4 @@ def test_a_machine_that_forbids_it_says_which_setting(
 ) -> None:
     closed = tmp_path / "fuse"
     monkeypatch.setattr(fuse, "DEVICE", str(closed))
-    assert "modprobe fuse" in (fuse.why_unavailable() or "")
+    assert "modprobe fuse" in (fuse.explain_why_unavailable() or "")

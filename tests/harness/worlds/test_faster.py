@@ -56,7 +56,7 @@ def test_nodes_restarted_processes_and_clients_agree_on_the_time(tmp_path: Path)
         async def read_on(node: str, *argv: str, user: str | None = None) -> int:
             return int((await cluster.run(node, argv, PATIENCE_SECONDS, user)).check().stdout)
 
-        client = await cluster.client(ClockClient)
+        client = await cluster.create_client_in_network(ClockClient)
         readings = [
             read_on("n1", "date", "+%s%N"),
             read_on("n2", "sh", "-c", "sleep 41; date +%s%N | cat", user="nobody"),
@@ -85,7 +85,7 @@ for _ in range(4):
 def test_a_pause_stops_every_thread_at_once(tmp_path: Path) -> None:
     async def body(cluster: NetnsCluster, speed: Speed) -> None:
         await cluster.start("n1", [sys.executable, "-S", "-c", BUSY], {})
-        log, count = cluster.log("n1"), 0
+        log, count = cluster.get_log_path("n1"), 0
         for _ in range(10):
             await await_lines(log, count + 10)
             assert await cluster.is_paused("n1") is False
@@ -97,7 +97,7 @@ def test_a_pause_stops_every_thread_at_once(tmp_path: Path) -> None:
             await cluster.resume("n1")
         await cluster.pause("n1")
         await cluster.kill("n1")
-        assert not cluster.running("n1")
+        assert not cluster.is_process_running("n1")
 
     on_fast_cluster(tmp_path, body)
 
@@ -122,9 +122,9 @@ def test_a_clock_fault_adds_to_the_clusters_time(tmp_path: Path) -> None:
             return round((seconds - speed.to_cluster_ns(time.time_ns()) / 1e9) / 86400)
 
         await cluster.start("n1", [sys.executable, "-S", "-c", WAITS_FOR_A_DAY], {})
-        await await_lines(cluster.log("n1"), 1)
+        await await_lines(cluster.get_log_path("n1"), 1)
         await cluster.set_clock("n1", Skew(2 * 86400.0))
-        assert await await_lines(cluster.log("n1"), 4) == ["waits", "True"] * 2
+        assert await await_lines(cluster.get_log_path("n1"), 4) == ["waits", "True"] * 2
         assert await cluster.read_clock("n1") == pytest.approx(2 * 86400.0)
         assert [await count_days_off(node) for node in cluster.nodes] == [2, 0]
         await cluster.set_clock("n1", NO_SKEW)
@@ -210,7 +210,7 @@ async def main():
     await accelerate_cluster(cluster, 10)
     for node in cluster.nodes:
         await cluster.start(node, ["sleep", "100000"], {})
-    await cluster.client(dict)
+    await cluster.create_client_in_network(dict)
     await cluster.pause("n1")
     print(flush=True)
     await asyncio.sleep(1000)
@@ -252,7 +252,8 @@ def test_no_process_outlives_a_killed_harness(tmp_path: Path) -> None:
 def test_a_kernel_that_lacks_a_system_call_is_named(call: int, message: str, tmp_path: Path) -> None:
     refuse = f"""
 from splitbrain.harness.worlds import seccomp
-seccomp.install_filter(seccomp.assemble_filter({{{call}: seccomp.give(0x50001)}}))  # fails with EPERM
+fail_with_eperm = seccomp.build_return_rule(0x50001)
+seccomp.install_filter(seccomp.assemble_filter({{{call}: fail_with_eperm}}))
 """
     command = [sys.executable, "-c", refuse + HARNESS, str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)

@@ -30,7 +30,7 @@ class Stream:
     def close(self) -> None:
         self._closed.set()
 
-    def end(self) -> None:
+    def close_and_wait(self) -> None:
         self.close()
 
 

@@ -41,7 +41,7 @@ def parse_segment(packet):
 def hold(*packets):
     gates = MessageGates()
     gates.configure(HELD, 0.0)
-    assert all(gates.try_holding("link", packet, 0.0) for packet in packets)
+    assert all(gates.try_to_hold_frame("link", packet, 0.0) for packet in packets)
     assert gates.find_next_release_time() == math.inf
     return gates
 
@@ -84,7 +84,7 @@ def test_a_retransmission_takes_no_turn():
     ("link", "flags", "payload"), [("link", ACK, b""), ("link", SYN, b""), ("other", ACK, b"x")]
 )
 def test_other_links_and_segments_without_data_pass(link, flags, payload):
-    assert not hold().try_holding(link, build_segment(1, 0, payload, flags), 0.0)
+    assert not hold().try_to_hold_frame(link, build_segment(1, 0, payload, flags), 0.0)
 
 
 def test_an_opened_link_gets_everything_in_packets_that_need_no_offload():

@@ -50,18 +50,18 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
 
 
 @pytest.mark.parametrize(
-    "check", conformance.checks_of(Netns(), CLOCK_CAPABILITIES | RESET_CAPABILITIES), ids=str
+    "check", conformance.list_applicable_checks(Netns(), CLOCK_CAPABILITIES | RESET_CAPABILITIES), ids=str
 )
 def test_it_conforms(
     check: conformance.Check, lent: Callable[[conformance.Check, Path], None], tmp_path: Path
 ) -> None:
-    if check.closes:
+    if check.closes_cluster:
         asyncio.run(check(Netns(), tmp_path))
     else:
         lent(check, tmp_path)
 
 
-@pytest.mark.parametrize("check", conformance.checks_of(Netns())[:3], ids=str)
+@pytest.mark.parametrize("check", conformance.list_applicable_checks(Netns())[:3], ids=str)
 def test_it_conforms_on_uvloop_too(check: conformance.Check, tmp_path: Path) -> None:
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(check(Netns(), tmp_path))
@@ -161,7 +161,7 @@ def test_sixty_nodes_reach_each_other(tmp_path: Path) -> None:
         )
         assert (await cluster.run("n1", [sys.executable, "-S", "-c", dial])).returncode == 0
         await asyncio.wait_for(ended.wait(), 10)
-        assert "('198.18.0.1', " in cluster.log("n60").read_text()
+        assert "('198.18.0.1', " in cluster.get_log_path("n60").read_text()
         everything = [(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
         await cluster.cut(everything)
         assert (
@@ -243,7 +243,7 @@ def test_a_person_can_enter_a_node_from_outside(tmp_path: Path) -> None:
         cluster = await Netns().open(("n1", "n2"), tmp_path)
         try:
             for node in cluster.nodes:
-                command = f"{cluster.enter(node)} -c 'hostname; hostname -I'"
+                command = f"{cluster.build_shell_command(node)} -c 'hostname; hostname -I'"
                 shell = await asyncio.create_subprocess_shell(command, stdout=subprocess.PIPE)
                 said, _ = await shell.communicate()
                 assert said.decode().split() == [node, cluster.address(node)]
@@ -394,7 +394,7 @@ def test_the_harness_cannot_dial_a_node_by_mistake(tmp_path: Path) -> None:
 
     async def body(cluster: NetnsCluster) -> None:
         address = cluster.address("n1")
-        told = rf"{address} is an address of the cluster's own network.*cluster\.client"
+        told = rf"{address} is an address of the cluster's own network.*cluster\.create_client_in_network"
         with pytest.raises(SetupError, match=told), socket.socket() as stream:
             stream.connect((address, 7000))
         with pytest.raises(SetupError, match=r"cluster\.connect"):

@@ -61,7 +61,7 @@ def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
             async with asyncio.timeout(120):
                 while not node_logs.describe_shortened_logs(tmp_path):  # noqa: ASYNC110 (a file has no event)
                     await asyncio.sleep(0.05)
-            assert cluster.running("n1")
+            assert cluster.is_process_running("n1")
         finally:
             await cluster.close()
 

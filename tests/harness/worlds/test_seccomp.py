@@ -11,11 +11,11 @@ import ctypes
 from splitbrain.harness.worlds.seccomp import *
 
 GETPPID, GETPGRP = 110, 111
-refuse = lambda number: give(0x50000 | number)
+refuse = lambda number: build_return_rule(0x50000 | number)
 rule = (
-    if_argument_is_null(0, refuse(1))
-    + if_argument_equals(1, 0x10, refuse(2), mask=0xF0)
-    + if_argument_above(2, 7, refuse(3))
+    build_null_argument_rule(0, refuse(1))
+    + build_argument_equals_rule(1, 0x10, refuse(2), mask=0xF0)
+    + build_argument_above_rule(2, 7, refuse(3))
 )
 install_filter(assemble_filter({GETPPID: rule}))
 libc = ctypes.CDLL(None, use_errno=True)

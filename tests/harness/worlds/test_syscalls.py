@@ -71,7 +71,7 @@ def test_every_form_of_a_call_is_counted_for_its_file(user: str | None, tmp_path
         try:
             exited = asyncio.Event()
             cluster.on_exit(lambda _: exited.set())
-            await cluster.start("n1", [*cluster.python("n1"), "-S", "-c", PROGRAM], {}, user)
+            await cluster.start("n1", [*cluster.get_python_command("n1"), "-S", "-c", PROGRAM], {}, user)
             await asyncio.wait_for(exited.wait(), 60)
             assert [(one.status, one.expected) for one in cluster.exits] == [("exit status 0", False)]
             counts = await cluster.count_file_calls("n1")
@@ -103,9 +103,9 @@ def test_only_the_calls_that_the_run_needs_are_watched(
             exited = asyncio.Event()
             cluster.on_exit(lambda _: exited.set())
             program = f"print(open('/proc/self/status').read())\n{PROGRAM}"
-            await cluster.start("n1", [*cluster.python("n1"), "-S", "-c", program], {})
+            await cluster.start("n1", [*cluster.get_python_command("n1"), "-S", "-c", program], {})
             await asyncio.wait_for(exited.wait(), 60)
-            assert count_filters(cluster.log("n1").read_text()) == own + added
+            assert count_filters(cluster.get_log_path("n1").read_text()) == own + added
             assert {f"{one.call} trap" for one in await cluster.count_file_calls("n1")} == set(needed)
             with pytest.raises(InjectionError, match="cannot hold, fail or kill at a write"):
                 await cluster.arm_syscall_fault("n1", SyscallFault("write", "*", 1, "kill"))

@@ -18,7 +18,7 @@ import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate
 from splitbrain.harness.systems.consul_client import checked
-from splitbrain.harness.systems.http import Answer
+from splitbrain.harness.systems.http import HttpResponse
 from splitbrain.impl.dns.answers import answer_dns_query
 from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
 from splitbrain.impl.features.acl.leader_requests import DeleteToken, SetToken
@@ -157,7 +157,7 @@ async def test_a_key_that_misses_a_datacenter_is_not_reported_as_refused(datacen
             await here.agent.send_request(KeyringOperation(keys.INSTALL, new))
         assert told.value.code is FailureCode.UNKNOWN
         with pytest.raises(Indeterminate):
-            checked(Answer(500, {}, str(told.value).encode()))
+            checked(HttpResponse(500, {}, str(told.value).encode()))
         (ring,) = (await here.agent.send_request(KeyringOperation(keys.LIST, here_only=True))).result
         assert len(ring.keys) == 2
 

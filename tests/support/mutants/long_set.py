@@ -32,5 +32,5 @@ class LongSet(Set):
     data."""
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        padded: KV = _PaddedKV(await test.kv(cluster, node, "write", "scan"))  # type: ignore[assignment]
+        padded: KV = _PaddedKV(await test.open_system_client(cluster, node, "write", "scan"))  # type: ignore[assignment]
         return SetClient(padded)

@@ -101,7 +101,7 @@ class LentAdopted(Docker):
         if self._cluster is None:
             self._cluster = cluster = await super().open(nodes, directory, seed)
             self._close, cluster.close = cluster.close, self._tidy  # type: ignore[method-assign]
-            cluster.start, cluster.python = self._start, self._python  # type: ignore[method-assign]
+            cluster.start, cluster.get_python_command = self._start, self._python  # type: ignore[method-assign]
             await self._tidy()
         return self._cluster
 
@@ -112,7 +112,7 @@ class LentAdopted(Docker):
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
         assert tuple(argv[1:]) == PROBE_ARGUMENTS, "this check is one of those that do not apply"
-        if self._cluster.running(node):
+        if self._cluster.is_process_running(node):
             raise SetupError(f"{node} runs already")
         await self._cluster.start_again(node)
 
@@ -123,7 +123,7 @@ class LentAdopted(Docker):
             await self._cluster.resume(node)
             await self._cluster.run(node, ["rm", "-f", "/srv/data/kept", "/srv/data/hops"])
             await self._cluster.kill(node)
-            self._cluster.log(node).unlink(missing_ok=True)
+            self._cluster.get_log_path(node).unlink(missing_ok=True)
         self._cluster.exits.clear()
         self._cluster._subscribers.clear()
 
@@ -143,7 +143,7 @@ def lent(probes: None, on_the_engines_machine: OnTheEnginesMachine) -> Iterator[
     "check",
     [
         pytest.param(one, id=one.name, marks=() if one.name in IN_CI else pytest.mark.nightly)
-        for one in conformance.checks_of(Docker())
+        for one in conformance.list_applicable_checks(Docker())
         if one.name not in OURS
     ],
 )
@@ -412,7 +412,7 @@ def test_a_container_that_crashes_and_is_started_again_by_the_engine_is_taken_ov
             await cluster.run("n2", ["sh", "-c", "kill -KILL $(ps -o pid= -C sleep)"])
             async with asyncio.timeout(PATIENCE_SECONDS):
                 assert await told.get() == Exit("n2", "killed by SIGKILL", expected=False)
-                while not cluster.running("n2"):
+                while not cluster.is_process_running("n2"):
                     assert (await cluster.run("n1", ["true"])).returncode == 0
             await cluster.pause("n2")
             await cluster.kill("n2")

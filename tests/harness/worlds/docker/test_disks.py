@@ -25,7 +25,7 @@ def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
 
 CHECKS = [
     one
-    for one in conformance.checks_of(Docker(), DISK_CAPABILITIES | CORRUPTION_CAPABILITIES)
+    for one in conformance.list_applicable_checks(Docker(), DISK_CAPABILITIES | CORRUPTION_CAPABILITIES)
     if one.needs & (DISK_CAPABILITIES | CORRUPTION_CAPABILITIES)
 ]
 IN_CI = "a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not"

@@ -54,7 +54,9 @@ def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
 
 @pytest.mark.parametrize(
     "check",
-    conformance.checks_of(Docker(), CLOCK_CAPABILITIES | RESOURCE_CAPABILITIES | RESET_CAPABILITIES),
+    conformance.list_applicable_checks(
+        Docker(), CLOCK_CAPABILITIES | RESOURCE_CAPABILITIES | RESET_CAPABILITIES
+    ),
     ids=str,
 )
 def test_it_conforms(
@@ -63,7 +65,7 @@ def test_it_conforms(
     on_the_engines_machine: OnTheEnginesMachine,
     tmp_path: Path,
 ) -> None:
-    world = Docker() if check.closes else lent
+    world = Docker() if check.closes_cluster else lent
     on_the_engines_machine(check(world, tmp_path))
 
 
@@ -76,7 +78,7 @@ def test_several_runs_go_on_side_by_side(on_the_engines_machine: OnTheEnginesMac
 
     async def test_all() -> None:
         places = asyncio.Semaphore(4)
-        await asyncio.gather(*(test(check, places) for check in conformance.checks_of(Docker())))
+        await asyncio.gather(*(test(check, places) for check in conformance.list_applicable_checks(Docker())))
 
     on_the_engines_machine(test_all())
 
@@ -94,7 +96,7 @@ ELSEWHERE = (
     "check",
     [
         pytest.param(check, id=check.name)
-        for check in conformance.checks_of(Docker())
+        for check in conformance.list_applicable_checks(Docker())
         if check.name in ELSEWHERE
     ],
 )
@@ -287,7 +289,7 @@ from splitbrain.harness.worlds.docker.cluster import Docker
 async def main():
     cluster = await Docker().open(("n1",), Path(sys.argv[1]) / "run")
     try:
-        await cluster.client(dict)
+        await cluster.create_client_in_network(dict)
     finally:
         await cluster.close()
 

@@ -71,7 +71,7 @@ Make = Callable[..., list[str]]
 
 
 def log_of(cluster: SimCluster, node: str = "n1") -> str:
-    return cluster.log(node).read_text()
+    return cluster.get_log_path(node).read_text()
 
 
 SLEEPER = """
@@ -158,7 +158,7 @@ def test_what_cannot_be_started_is_an_error_that_says_why(on_cluster: OnCluster,
         ):
             with pytest.raises(SetupError, match=why):
                 await cluster.start("n1", argv, {})
-            assert not cluster.running("n1")
+            assert not cluster.is_process_running("n1")
         assert cluster.exits == []
 
     on_cluster(scenario)
@@ -414,7 +414,7 @@ def test_a_program_that_ends_by_itself_is_reported_with_its_exit_code(
         await cluster.start("n1", argv, {})
         await asyncio.sleep(1)
         assert cluster.exits == told == [Exit("n1", status, expected=False)]
-        assert not cluster.running("n1")
+        assert not cluster.is_process_running("n1")
         assert log_of(cluster).endswith(logged)
         assert ("Traceback" in log_of(cluster)) == (status == "exit status 70")
         await cluster.start("n1", argv, {})
@@ -508,7 +508,7 @@ def test_what_follows_from_an_end_is_the_harnesss_doing(on_cluster: OnCluster, p
         cluster.on_exit(ended)
         await cluster.start("n1", argv, {})
         await asyncio.sleep(1)
-        assert cluster.running("n1"), "what was set in motion did not die with the process"
+        assert cluster.is_process_running("n1"), "what was set in motion did not die with the process"
         assert "it ended" not in log_of(cluster)
 
     on_cluster(scenario)
@@ -585,7 +585,7 @@ def test_every_process_has_randomness_of_its_own_from_the_seed(on_cluster: OnClu
     def said(seed: int) -> list[str]:
         async def scenario(cluster: SimCluster) -> None:
             for node in ("n1", "n1", "n2"):
-                cluster.log(node).unlink(missing_ok=True)
+                cluster.get_log_path(node).unlink(missing_ok=True)
                 await cluster.start(node, argv, {})
                 await asyncio.sleep(1)
                 lines.extend(log_of(cluster, node).splitlines())
@@ -610,7 +610,7 @@ WATCHED = """
             self.seen.append(f"started {node} {program.limit}")
         def on_process_exit(self, node):
             self.seen.append(f"stopped {node}")
-        def observe(self, node):
+        def check_invariants_after_step(self, node):
             if Program.steps > 10:
                 raise ValueError("more than ten steps")
             self.seen.append(f"saw {node}")
@@ -705,7 +705,7 @@ def test_a_trap_waits_for_its_own_kind_of_record(
         assert cluster.exits == [Exit("n1", f"power cut when entry was {step}", expected=True)]
         await cluster.start("n1", [*argv, "1"], {})
         await asyncio.sleep(5)
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
 
     on_cluster(scenario)
 
@@ -745,7 +745,7 @@ def test_departures_that_are_given_happen_and_no_others(tmp_path: Path) -> None:
 
     async def main() -> None:
         cluster = await world.open(NODES, tmp_path, 0)
-        await cluster.set_disk("n1", "slow")
+        await cluster.set_disk_condition("n1", "slow")
         disk = cluster._nodes["n1"].disk
         loop = asyncio.get_running_loop()
         for duration in (0.051, 0.001):

@@ -18,7 +18,7 @@ from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.probe import ARGV
 
 
-@pytest.mark.parametrize("check", conformance.checks_of(Sim()), ids=str)
+@pytest.mark.parametrize("check", conformance.list_applicable_checks(Sim()), ids=str)
 def test_it_conforms(check: conformance.Check, tmp_path: Path) -> None:
     world = Sim()
     world.run(check(world, tmp_path, ARGV))
@@ -117,17 +117,17 @@ def harms_no_disk(cluster: SimCluster) -> None:
     async def broken(node: str, condition: str) -> None:
         pass
 
-    cluster.set_disk = broken  # type: ignore[method-assign]
+    cluster.set_disk_condition = broken  # type: ignore[method-assign]
 
 
 def heals_no_disk(cluster: SimCluster) -> None:
-    set_disk = cluster.set_disk
+    set_disk = cluster.set_disk_condition
 
     async def broken(node: str, condition: Any) -> None:
         if condition != "ordinary":
             await set_disk(node, condition)
 
-    cluster.set_disk = broken  # type: ignore[method-assign]
+    cluster.set_disk_condition = broken  # type: ignore[method-assign]
 
 
 def only_says_that_something_rots(cluster: SimCluster) -> None:

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.worlds.sim import loop as loop_module
 from splitbrain.harness.worlds.sim.loop import Deadlock, Livelock, NotSimulated, SimulatedLoop
-from splitbrain.harness.worlds.sim.process import Process, current_process
+from splitbrain.harness.worlds.sim.process import Process, get_current_process
 
 if TYPE_CHECKING:
     from tests.harness.worlds.sim.conftest import Simulate
@@ -180,7 +180,7 @@ def test_a_long_run_that_makes_progress_is_no_livelock(
 def test_what_a_process_sets_in_motion_belongs_to_it(simulate: Simulate) -> None:
     async def scenario(loop: SimulatedLoop) -> None:
         def note(what: str) -> None:
-            seen[what] = (current_process(), loop.running)
+            seen[what] = (get_current_process(), loop.running)
 
         async def main() -> None:
             note("main")
@@ -203,7 +203,7 @@ def test_what_a_process_sets_in_motion_belongs_to_it(simulate: Simulate) -> None
         await loop.start(process, main())
         assert set(seen) == {"main", "callback", "timer", "future", "task", "task later"}
         assert set(seen.values()) == {(process, process)}
-        assert (current_process(), loop.running) == (None, None)
+        assert (get_current_process(), loop.running) == (None, None)
 
     simulate(scenario)
 
@@ -513,7 +513,7 @@ def test_an_exception_handler_that_a_process_sets_hears_of_its_own_errors_alone(
 
     def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         told.append(("its own", str(context["exception"])))
-        assert current_process() is n1
+        assert get_current_process() is n1
         loop.default_exception_handler(context)
         if len(told) > 3:
             raise RuntimeError("the handler itself")
@@ -700,7 +700,7 @@ def test_a_generator_that_is_dropped_is_closed_by_its_own_process(simulate: Simu
             yield 1
         finally:
             await asyncio.sleep(1)
-            said.append(current_process())
+            said.append(get_current_process())
 
     async def main() -> None:
         async for _ in generate():

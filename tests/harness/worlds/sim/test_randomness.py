@@ -25,7 +25,7 @@ def test_a_draw_is_a_function_of_seed_purpose_and_position(
     again.draw_bits(position + 1)
     assert stream.draw_bits(position, draw) == again.draw_bits(position, draw)
     assert 0 <= stream.draw_bits(position, draw) < 2**64
-    assert 0.0 <= stream.uniform(position, draw) < 1.0
+    assert 0.0 <= stream.draw_uniform(position, draw) < 1.0
     assert 0 <= stream.draw_integer_below(limit, position, draw) < limit
 
 
@@ -47,7 +47,7 @@ def test_draws_are_spread_evenly() -> None:
     expected = 10_000
     chi_squared = sum((throws.count(face) - expected) ** 2 / expected for face in range(6))
     assert chi_squared < 20.5  # 5 degrees of freedom: exceeded by chance once in a thousand seeds
-    mean = math.fsum(stream.uniform(position) for position in range(60_000)) / 60_000
+    mean = math.fsum(stream.draw_uniform(position) for position in range(60_000)) / 60_000
     assert abs(mean - 0.5) < 0.005
 
 

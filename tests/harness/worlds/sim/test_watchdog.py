@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain.harness.worlds.sim import Sim, watchdog
 from splitbrain.harness.worlds.sim.process import Process
-from splitbrain.harness.worlds.sim.watchdog import Endless
+from splitbrain.harness.worlds.sim.watchdog import EndlessCallback
 
 
 @pytest.fixture(autouse=True)
@@ -48,7 +48,7 @@ def test_a_callback_that_does_not_return_is_told_with_its_process_and_its_line()
                 continue
 
     with pytest.raises(
-        Endless, match=r"n1 has computed for 0.1 s .* at 3\.000000000 s: .*test_watchdog\.py:\d+"
+        EndlessCallback, match=r"n1 has computed for 0.1 s .* at 3\.000000000 s: .*test_watchdog\.py:\d+"
     ):
         run(spin())
 

@@ -44,10 +44,10 @@ def test_what_was_said_meanwhile_is_not_missing(lab: Lab, opened: Callable[..., 
         await cluster.pause("n1")
         await cluster.resume("n1")
         await cluster.cut([])
-        log = cluster.log("n1")
+        log = cluster.get_log_path("n1")
         await until(lambda: log.read_text().endswith("\n1000\n"))
         assert log.read_text().split() == [str(number + 1) for number in range(1000)]
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
 
     opened(body)
 
@@ -66,7 +66,7 @@ def test_the_next_one_may_break_while_it_is_made(
         proxies[0].cut()
         await asyncio.sleep(0.3)
         await cluster.cut([])
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
 
     opened(body, behind(proxies[:1], tmp_path), ["n1"])
 
@@ -82,7 +82,7 @@ def test_the_next_one_may_fall_silent_while_it_is_made(
         proxies[0].cut()
         async with asyncio.timeout(watchdog.GONE_SECONDS):
             await cluster.cut([])
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
 
     opened(body, behind(proxies[:1], tmp_path), ["n1"])
 
@@ -97,7 +97,7 @@ def test_a_run_keeps_its_host_while_it_has_no_connection(
         with pytest.raises(SetupError, match="another run has it"):
             await world(lab.config).open(("n1",), tmp_path / "other")
         await cluster.cut([])
-        assert cluster.running("n1")
+        assert cluster.is_process_running("n1")
 
     opened(body, behind(proxies[:1], tmp_path), ["n1"])
 
@@ -117,7 +117,7 @@ def test_an_interrupted_upload_is_repeated(lab, proxies, opened, tmp_path, monke
     made.tell = tell
 
     async def body(cluster: SshCluster) -> None:
-        (await cluster.run("n1", [*cluster.python("n1"), "-c", "import msgspec"])).check()
+        (await cluster.run("n1", [*cluster.get_python_command("n1"), "-c", "import msgspec"])).check()
         assert len(told) == 2
 
     opened(body, made, ["n1"])

@@ -150,14 +150,14 @@ def test_links_are_cut_and_hosts_silenced_by_iptables(
         probes = conformance.Probes(cluster)
         await probes.start("n1", "n2")
         await cluster.cut([("n1", "n2")])
-        await probes.assert_passing([("n2", "n1")])
+        await probes.assert_only_links_work([("n2", "n1")])
         assert "splitbrain" in lab.on("web2", "iptables-save -t raw")
         await cluster.cut([])
-        await probes.assert_passing([("n1", "n2"), ("n2", "n1")])
+        await probes.assert_only_links_work([("n1", "n2"), ("n2", "n1")])
         await cluster.power_off("n2")
         assert await probes.is_silent("n2")
         await probes.start("n2")
-        await probes.assert_passing([("n1", "n2"), ("n2", "n1")])
+        await probes.assert_only_links_work([("n1", "n2"), ("n2", "n1")])
 
     try:
         opened(body, made)

@@ -142,7 +142,7 @@ def test_an_upload_whose_harness_has_no_power_any_more_keeps_nobody_out(
         upload = program.RemoteProgram(SshConnection("n1", hosts.read(str(lab.config))[0]))
         begun.append(upload)
         upload.write(repr(BOOT).encode() + b"\n")
-        upload.read_greeting()
+        upload.read_host_description()
         upload.send_json({"folders": ["libraries-0123"], "main": None, "arguments": None})
         assert upload.read_json() == ["libraries-0123"]
 
@@ -165,8 +165,8 @@ def test_a_system_that_says_much_and_a_harness_that_writes_much_do_not_wait_for_
         async with asyncio.timeout(30):
             for _ in range(20):
                 await asyncio.gather(*(cluster.write("n1", f"data/{i}", bytes(100_000)) for i in range(10)))
-        assert cluster.running("n1")
-        cluster.log("n1").unlink()
+        assert cluster.is_process_running("n1")
+        cluster.get_log_path("n1").unlink()
 
     opened(body)
     await_peace(lab)
@@ -180,7 +180,7 @@ def test_all_ends_where_the_network_has_ended_silently(
 
     async def body(cluster: SshCluster) -> None:
         if visited:
-            client = await cluster.client(Plain, at="n1")
+            client = await cluster.create_client_in_network(Plain, at="n1")
             assert await client.ask() == 42
         lab.on("web1", "ip link set eth0 down")
         try:
@@ -201,7 +201,7 @@ def test_cuts_of_a_run_whose_processes_were_all_killed_are_gone_in_the_next(
     async def look(cluster: SshCluster) -> None:
         probes = conformance.Probes(cluster)
         await probes.start("n1", "n2")
-        await probes.assert_passing([("n1", "n2"), ("n2", "n1")])
+        await probes.assert_only_links_work([("n1", "n2"), ("n2", "n1")])
 
     opened(cut)
     opened(look)
@@ -239,7 +239,7 @@ def test_a_host_whose_clock_is_set_while_a_run_goes_on_keeps_the_agent(
     """One without a battery begins in 1970, until it has heard the time."""
 
     async def body(cluster: SshCluster) -> None:
-        command = [*cluster.python("n1"), "-c", "import msgspec"]
+        command = [*cluster.get_python_command("n1"), "-c", "import msgspec"]
         (await cluster.run("n1", command)).check()
         lab.on("web1", "touch -d 1970-01-02 /var/cache/splitbrain/*")
         lab.on("web1", "pkill -KILL -f 'sshd: root@'")

@@ -87,7 +87,7 @@ def test_what_has_arrived_is_not_kept() -> None:
 def test_the_end_is_told_after_all_that_was_sent_before_and_again_on_the_next_connection() -> None:
     pair = Pair()
     pair.ends[0].send(b"last words")
-    pair.ends[0].end("the node is gone")
+    pair.ends[0].send_end_of_stream("the node is gone")
     pair.carry(0, 3)
     pair.connect()
     pair.carry_all()

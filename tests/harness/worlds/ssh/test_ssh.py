@@ -33,12 +33,12 @@ CHECKS = [
 """Every kernel has something that shapes links: here it is netfilter's queues, or netem."""
 
 
-@pytest.mark.parametrize("check", [one for one in CHECKS if not one.closes], ids=str)
+@pytest.mark.parametrize("check", [one for one in CHECKS if not one.closes_cluster], ids=str)
 def test_it_conforms(check: conformance.Check, lent: Lent, run: Run, tmp_path: Path) -> None:
     run(check(lent, tmp_path))
 
 
-@pytest.mark.parametrize("check", [one for one in CHECKS if one.closes], ids=str)
+@pytest.mark.parametrize("check", [one for one in CHECKS if one.closes_cluster], ids=str)
 def test_it_ends_as_it_must(check: conformance.Check, lab: Lab, free: None, run: Run, tmp_path: Path) -> None:
     run(check(world(lab.config), tmp_path))
 
@@ -129,9 +129,9 @@ def test_a_host_is_cut_off_by_the_address_that_was_said_too(
     async def body(cluster: SshCluster) -> None:
         probes = conformance.Probes(cluster)
         await probes.start("n1", "n2")
-        await probes.assert_passing([("n1", "n2"), ("n2", "n1")])
+        await probes.assert_only_links_work([("n1", "n2"), ("n2", "n1")])
         await cluster.cut([("n1", "n2")])
-        await probes.assert_passing([("n2", "n1")])
+        await probes.assert_only_links_work([("n2", "n1")])
 
     try:
         opened(body, world(file))
@@ -190,7 +190,7 @@ def test_a_process_that_starts_too_late_is_ended(
             lab.on("web1", "pkill -CONT python")
         monkeypatch.undo()
         await until(lambda: lab.on("web1", "pgrep sleep") == "")
-        assert not cluster.running("n1")
+        assert not cluster.is_process_running("n1")
 
     opened(body, None, ["n1"])
 

@@ -155,6 +155,6 @@ def test_a_library_that_cannot_be_had_is_an_error_and_not_silence(
 
     async def body(cluster: SshCluster) -> None:
         with pytest.raises(ClientError, match="pip has no wheels"):
-            await cluster.client(Needy, at="n1")
+            await cluster.create_client_in_network(Needy, at="n1")
 
     opened(body, None, ["n1"])

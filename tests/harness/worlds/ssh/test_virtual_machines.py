@@ -94,10 +94,10 @@ def test_what_a_kernel_can_do_is_known_before_a_run(machines: VirtualMachines) -
 def test_it_conforms(
     check: conformance.Check, machines: VirtualMachines, lent: Lent, runner: asyncio.Runner, tmp_path: Path
 ) -> None:
-    if check.closes:
+    if check.closes_cluster:
         runner.run(lent.end())  # one run has a host at a time
     try:
-        runner.run(check(world(machines) if check.closes else lent, tmp_path))
+        runner.run(check(world(machines) if check.closes_cluster else lent, tmp_path))
     except SetupError as error:
         # Clients that open sockets of their own have no way from here, and are told of one.
         assert "clients" in check.needs
@@ -213,7 +213,7 @@ def test_namespaces_have_their_links_shaped_by_netem_where_the_kernel_has_it(
         netlink = delivery.make_client_directory("pyroute2", cluster._machines["n1"].kind)
         assert netlink is not None
         await cluster.write("n1", "netlink", netlink.build_archive())
-        home = cluster.home("n1")
+        home = cluster.get_home_directory("n1")
         (await cluster.run("n1", ["tar", "-xzf", f"{home}/netlink", f"--directory={home}"], 100)).check()
         path = f"PYTHONPATH={delivery.make_harness_directory().path}:{home}"
         done = await cluster.run("n1", ["env", path, "python3", "-c", NAMESPACES, f"{home}/data"], 900)
@@ -230,7 +230,7 @@ def test_the_same_suite_runs_on_machines_as_vagrant_tells_of_them(
         """Python compiles the agent when it first runs, and no run waits that long."""
         cluster = await lent.open(("n1", "n2", "n3"), tmp_path)
         program = "import splitbrain.impl.program"
-        importing = [[*cluster.python(node), "-c", program] for node in cluster.nodes]
+        importing = [[*cluster.get_python_command(node), "-c", program] for node in cluster.nodes]
         runs = [cluster.run(node, argv, 300) for node, argv in zip(cluster.nodes, importing, strict=True)]
         for done in await asyncio.gather(*runs):
             done.check()
