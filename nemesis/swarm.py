@@ -3,6 +3,7 @@
 Some bugs show only while one kind of fault is absent (Groce et al., "Swarm Testing", ISSTA 2012). So a seed
 draws the kinds, their frequency and length, and whether the cluster has to recover with some nodes missing.
 One seed in eight also has broken disks, which no system promises to survive, so only safety is checked.
+A workload that waits for slow effects gets none: its time bounds would not hold, and nothing would be tested.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def build_swarm_package(
     drawn = [name for name in others if random.random() < CHANCE] or [random.choice(others)]
     drawn += later
     breakable = build_broken_disk_package(nodes, timing, Random(0), capabilities).capabilities <= capabilities
-    beyond = random.random() < BEYOND and breakable
+    beyond = random.random() < BEYOND and breakable and not timing.long_fault_seconds
     # A server that was just replaced may not vote yet: then the others are no majority.
     core = random.random() < CORE and not (beyond or changes) and "kill" in capabilities and nodes >= 3
     if beyond:

@@ -28,7 +28,7 @@ from splitbrain.nemesis.pause import HELD
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
 from splitbrain.nemesis.syscall import CATCH_UP, RECOVERY, RUNNING
 
-# These times are in units of `System.fault_seconds`, which is ample for one failover.
+# These times are in units of `System.get_fault_duration_seconds`, which is ample for one failover.
 _BRIEF = (0.02, 0.05, 0.1)
 """A fault that is over before the other nodes react."""
 _LONG = (0.3, 0.4, 0.7, 1.2)
@@ -54,7 +54,7 @@ _COMPANION_CHANCE = 1 / 2
 
 @dataclass(frozen=True, slots=True)
 class TrialFaults:
-    """The faults of one trial. Times are in units of `System.fault_seconds`."""
+    """The faults of one trial. Times are in units of `System.get_fault_duration_seconds`."""
 
     names: Sequence[str]
     """The parts of `--nemesis`."""

@@ -39,7 +39,7 @@ HIGH_LOAD_SECONDS = 8.0
 """The shortest main phase of a trial with a high load, which takes the processor time of several others."""
 
 _LENGTHS = (2.0, 3.0, 3.0)
-"""The main phase of a trial with faults, in units of `System.fault_seconds`."""
+"""The main phase of a trial with faults, in units of `System.get_fault_duration_seconds`."""
 _RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
 """In units of the workload's own rate. Operations take most of a trial's processor time."""
 _HIGH_RATES = (4.0, 8.0)

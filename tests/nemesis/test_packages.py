@@ -98,6 +98,16 @@ def test_swarm_draws_only_what_the_world_can_do_and_always_something() -> None:
         )
 
 
+@pytest.mark.parametrize("long_fault_seconds", [0.0, 5.0])
+def test_swarm_breaks_no_disk_under_a_workload_with_time_bounds(long_fault_seconds: float) -> None:
+    timing = nemesis.FaultTiming(12.0, long_fault_seconds=long_fault_seconds)
+    made = [
+        nemesis.build_package("swarm", capabilities=ALL, nodes=3, timing=timing, seed=seed)
+        for seed in range(40)
+    ]
+    assert any(one.safety_only for one in made) == (not long_fault_seconds)
+
+
 def test_it_is_said_who_cannot_do_it() -> None:
     """The nemesis `membership` needs a system whose adapter knows how to replace a server."""
     with pytest.raises(
