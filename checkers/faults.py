@@ -36,7 +36,7 @@ from splitbrain.harness.faults.timeline import (
     ClusterCondition,
     Fault,
     describe_target,
-    find_first_unsurvivable_fault_ns,
+    find_unsurvivable_fault_times,
     has_fault_taken_effect,
     list_cluster_conditions,
     list_effective_faults,
@@ -91,8 +91,8 @@ class FaultEffectiveness:
             details["faults not told"] = len(effective) - FAULTS_MAX
         if len(done) > len(effective):
             details["faults without effect"] = len(done) - len(effective)
-        if self.safety_only and (from_ns := find_first_unsurvivable_fault_ns(history)) is not None:
-            details[SAFETY_ONLY_FROM] = from_ns / 1e9
+        if self.safety_only and (times := find_unsurvivable_fault_times(history)):
+            details[SAFETY_ONLY_FROM] = times
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
@@ -138,10 +138,7 @@ class FaultEffectiveness:
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
         notes = [self._describe_missing_failover(effective), _describe_unverified_faults(effective)]
         if self.safety_only:
-            notes.append(
-                f"From {details.get(SAFETY_ONLY_FROM, 0.0):.1f} s on, only safety was checked: no system has "
-                "to survive these faults, so nodes may exit and need not recover."
-            )
+            notes.append("Only safety was checked: the nodes that were hit may exit, and need not recover.")
         if untested := " ".join(filter(None, notes)):
             details["untested"] = untested
             summary += f" {untested}"

@@ -24,7 +24,8 @@ EXCUSED_BY = "excused by"
 prove nothing."""
 
 SAFETY_ONLY_FROM = "only safety from"
-"""The key in `Verdict.details` for the time, in seconds, of the first fault that no system has to survive."""
+"""The key in `Verdict.details` that maps each node to the time of the first fault on it that no system has to
+survive."""
 
 _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid": 3}
 

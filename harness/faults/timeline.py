@@ -283,21 +283,35 @@ def list_injected_faults(history: History) -> list[Fault]:
     return [replace(one, leaders=_list_leader_changes_during_fault(leaders, one)) for one in found]
 
 
-def find_first_unsurvivable_fault_ns(history: History) -> int | None:
-    """Return the time at which the first fault that no system has to survive was invoked, or None.
+ANY_NODE = "*"
+"""Stands for every node in the result of `find_unsurvivable_fault_times`."""
 
-    A fault counts too if its kind is unknown, or if the history does not show how its start completed.
+
+def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
+    """Map each node to the time, in seconds, of the first fault on it that no system has to survive.
+
+    The time is that of the invocation. A fault with unknown victims is listed under `ANY_NODE`. So is one of
+    an unknown kind, or one whose start did not complete.
     """
+    times: dict[str, float] = {}
     for begun, completed in history.nemesis:
         verb, _, kind = begun.f.partition("-")
-        if verb == "start" and (
-            kind not in KINDS
-            or completed is None
-            or completed.error is not None
-            or get_fault_kind(kind, completed.value).safety_only
-        ):
-            return begun.time
-    return None
+        if verb != "start":
+            continue
+        if kind not in KINDS or completed is None or completed.error is not None:
+            nodes = None
+        elif get_fault_kind(kind, completed.value).safety_only:
+            nodes = _read_node_names(completed.value, "nodes")
+        else:
+            continue
+        for node in [ANY_NODE] if nodes is None else sorted(nodes):
+            times.setdefault(node, begun.time / 1e9)
+    return times
+
+
+def is_exit_allowed(times: Mapping[str, float], node: str, at: float) -> bool:
+    """Return whether one of the `find_unsurvivable_fault_times` explains an exit of `node` at time `at`."""
+    return any(name in times and times[name] <= at for name in (node, ANY_NODE))
 
 
 def find_kills_that_forced_elections(history: History) -> Iterator[Fault]:

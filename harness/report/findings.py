@@ -6,7 +6,11 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from splitbrain.harness.faults.timeline import find_first_unsurvivable_fault_ns, list_injected_faults
+from splitbrain.harness.faults.timeline import (
+    find_unsurvivable_fault_times,
+    is_exit_allowed,
+    list_injected_faults,
+)
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.anomalies import NamedAnomaly, name_broken_invariant, rank_anomalies
 from splitbrain.harness.report.divergence import Divergence, find_first_divergence, parse_differences
@@ -54,8 +58,12 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
     problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
     if any(fault.kind_definition.safety_only for fault in list_injected_faults(history)):
-        allowed_from = (find_first_unsurvivable_fault_ns(history) or 0) / 1e9  # such a fault allows an exit
-        problems = [one for one in problems if one.headline != _CRASH or one.at < allowed_from]
+        times = find_unsurvivable_fault_times(history)
+        problems = [
+            one
+            for one in problems
+            if one.headline != _CRASH or not is_exit_allowed(times, one.nodes[0], one.at)
+        ]
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
     if not found:
         return []

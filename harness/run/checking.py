@@ -6,8 +6,8 @@ Rules
 2. The outcome is the most severe finding. In order: a broken promise, a failed set-up, a crashed agent, a
    fault that was not injected, a system that did not recover, an unknown result.
 3. A run with any problem other than an interruption is not `valid`. Faults that no system has to survive
-   excuse only a system that does not serve, and no crash before the first of them. A promise that could not
-   be checked stays unknown.
+   excuse only a system that does not serve, and the crashes of nodes that they have hit. A promise that
+   could not be checked stays unknown.
 4. A time bound holds in a healthy cluster. If a problem shows that the cluster was not healthy, a verdict
    that rests only on such a bound is `unknown`, and the problem decides the outcome. A crash does
    not excuse a bound that was missed well before it.
@@ -26,6 +26,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import report, store
+from splitbrain.harness.faults.timeline import ANY_NODE, is_exit_allowed
 from splitbrain.harness.history import History
 from splitbrain.harness.report.anomalies import name_anomalies
 from splitbrain.harness.run.problems import Problem
@@ -177,19 +178,13 @@ def decide_outcome(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> tuple[Outcome, str]:
     """Return the outcome of a run with these verdicts and problems, and the most severe reason for it."""
-    exempt = [one.details.get("recovery exempt from", 0.0) for one in verdicts if one.recovery_exempt]
-    if safety_only:
-        times = [one.details[SAFETY_ONLY_FROM] for one in verdicts if SAFETY_ONLY_FROM in one.details]
-        exempt.append(min(times, default=0.0))
-    excused_from = min(exempt, default=0.0)
-    safety_only = bool(exempt)
+    excused_from = _find_times_from_which_nodes_may_exit(verdicts, safety_only)
+    safety_only = bool(excused_from)
     # Problems come first, because they explain a verdict that is equally severe.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)
         for problem in problems
-        if not (
-            safety_only and problem.kind in _EXCUSED and (problem.at is None or problem.at >= excused_from)
-        )
+        if not (safety_only and _is_excused(problem, excused_from))
     ]
     reasons += [
         (verdict_to_outcome(verdict), f"{verdict.checker}: {verdict.summary}")
@@ -207,6 +202,28 @@ def decide_outcome(
         untested = [str(one.details["untested"]) for one in verdicts if "untested" in one.details]
         summary = " ".join([summary, *(note for note in untested if note not in summary)])
     return outcome, summary
+
+
+def _find_times_from_which_nodes_may_exit(verdicts: Sequence[Verdict], safety_only: bool) -> dict[str, float]:
+    """Map nodes to the time from which they may exit. The result is empty if the system has to recover."""
+    times: dict[str, float] = {}
+    if safety_only:
+        # A scenario or a custom nemesis may set `safety_only` without a fault that is known to need it.
+        known = (one.details[SAFETY_ONLY_FROM] for one in verdicts if SAFETY_ONLY_FROM in one.details)
+        times |= next(known, {ANY_NODE: 0.0})
+    for verdict in verdicts:
+        if verdict.recovery_exempt:
+            exempt_from = verdict.details.get("recovery exempt from", 0.0)
+            times[ANY_NODE] = min(exempt_from, times.get(ANY_NODE, exempt_from))
+    return times
+
+
+def _is_excused(problem: Problem | ProblemRecord, excused_from: Mapping[str, float]) -> bool:
+    """Return whether a problem is ignored in a run that checks only safety."""
+    node = problem.message.partition(" ")[0]  # the message of a crash begins with its node
+    return problem.kind in _EXCUSED and (
+        problem.at is None or is_exit_allowed(excused_from, node, problem.at)
+    )
 
 
 def _rank_violation(verdict: Verdict) -> int:

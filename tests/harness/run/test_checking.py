@@ -280,9 +280,12 @@ def make_history_with_broken_disk() -> History:
     )
 
 
-@pytest.mark.parametrize(("at", "outcome"), [(1.0, "crashed"), (3.0, "crashed"), (10.5, "valid")])
-def test_a_broken_disk_excuses_no_earlier_crash(at, outcome):
-    crash = Problem("crash", "n2 ended on its own", at)
+@pytest.mark.parametrize(
+    ("node", "at", "outcome"),
+    [("n1", 1.0, "crashed"), ("n1", 3.0, "crashed"), ("n1", 10.5, "valid"), ("n2", 12.0, "crashed")],
+)
+def test_a_broken_disk_excuses_only_later_crashes_of_its_node(node, at, outcome):
+    crash = Problem("crash", f"{node} ended on its own", at)
     results = check_history_and_decide_outcome(
         make_history_with_broken_disk(), [VALID, FaultEffectiveness(safety_only=True)], [crash], True
     )
@@ -294,4 +297,4 @@ def test_a_pass_says_that_only_safety_was_checked():
         make_history_with_broken_disk(), [VALID, FaultEffectiveness(safety_only=True)], [], True
     )
     assert results.outcome == "valid"
-    assert "From 10.0 s on, only safety was checked" in results.summary
+    assert "Only safety was checked" in results.summary
