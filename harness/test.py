@@ -434,7 +434,7 @@ class Test:
 
     def require_methods(self, client: Any, *methods: str) -> None:
         """Raise SetupError unless the client has each of `methods` as a coroutine function."""
-        accept_old_client_names(client)
+        accept_old_client_names(client, methods)
         client_type = type(client)
         for name in methods:
             method = getattr(client, name, None)

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Protocol
 
+from splitbrain._compat.renamed import accept_old_client_names
 from splitbrain.harness.systems.clients import (
     Disconnected,
     Indeterminate,
@@ -56,6 +57,7 @@ async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> AtomicC
     """Open a client of the node, and wrap it in the matching `AtomicClient` adapter. Raises SetupError if the
     client does not support transactions."""
     client = await test.open_system_client(cluster, node)
+    accept_old_client_names(client, ["execute_one_shot_transaction"])
     if hasattr(client, "execute_one_shot_transaction"):
         return OneShotAtomicClient(client)
     if hasattr(client, "begin"):
@@ -73,7 +75,7 @@ class OneShotAtomicClient:
 
     def __init__(self, client: Any) -> None:
         self._client: OneShotTransactions = client
-        self.perform, self.close = client.perform, client.close
+        self.perform, self.close = client.execute_one_shot_transaction, client.close
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
         return {

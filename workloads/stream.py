@@ -67,7 +67,7 @@ class Stream(Workload):
         return WAIT_SECONDS if operation.f in ("publish", "exists") else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        connect = partial(test.kv, cluster, node, "publish", "has_stream", "read_stream")
+        connect = partial(test.open_system_client, cluster, node, "publish", "has_stream", "read_stream")
         return StreamClient(await connect(), connect)
 
     def checkers(self, test: Test) -> Sequence[Checker]:

@@ -552,6 +552,7 @@ def _build_cases(
 def _build_case(
     explainer: EdgeExplainer, cycle: CycleUnderAssumedWriteOrder, case_number: int, case_count: int
 ) -> AnomalyCase:
+    accept_old_names(explainer, EdgeExplainer)
     return build_cycle_case(
         _AssumedEdgeExplainer(explainer, cycle.supposed),
         cycle.cycle,

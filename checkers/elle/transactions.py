@@ -208,7 +208,7 @@ def from_history(history: History) -> Transactions:
         elements=np.array(columns.elements, np.int64),
         keys=strip_keyword_colons(columns.key_names),
         atoms=strip_keyword_colons(columns.atom_names),
-        line=history.line,
+        line=history.get_line_number,
         by_time=history.by_time,
     )
     for argument, result, outcome, event in zip(

@@ -86,7 +86,9 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
     )
     if not found:
         return {}
-    explainer = _VisibilityExplainer(history.make_edge_explainer(), graphs, commit_edges)
+    edge_explainer = history.make_edge_explainer()
+    accept_old_names(edge_explainer, EdgeExplainer)
+    explainer = _VisibilityExplainer(edge_explainer, graphs, commit_edges)
     level = int(rule.sessions)
     return {rule.anomaly: [build_cycle_case(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
 

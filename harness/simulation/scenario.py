@@ -458,6 +458,8 @@ class RunResult:
             "unknown",
         ) else None
 
+    reason = failure_key  # the name of earlier releases
+
 
 @dataclass(frozen=True)
 class SimulatedRun(RunResult):

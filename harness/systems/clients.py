@@ -100,7 +100,7 @@ class Watching(Protocol):
 
 
 @runtime_checkable
-class Revisioned(Protocol, metaclass=KeepsOldNames):
+class Revisioned(Protocol):
     """A client for the workload `revisions`. Its store keeps past versions and streams changes, as etcd does.
 
     A revision is a positive number that identifies one write to the store. Revisions may have gaps. To
@@ -428,8 +428,7 @@ class Locking(Protocol, metaclass=KeepsOldNames):
 
 @runtime_checkable
 class Electing(Protocol, metaclass=KeepsOldNames):
-    """A `KV` client that takes part in leader elections among clients, for the workload
-    `read_leader_term`."""
+    """A `KV` client that takes part in leader elections among clients, for the workload `leader`."""
 
     async def claim_leadership(self, name: str, seconds: float) -> int:
         """Become or remain the leader of the election `name`, and return the term.
@@ -467,8 +466,7 @@ class Semaphores(Protocol, metaclass=KeepsOldNames):
 
 @runtime_checkable
 class Events(Protocol, metaclass=KeepsOldNames):
-    """A `KV` client that broadcasts named events, for the workload `list_received_events`. `Announcing` is an
-    alias."""
+    """A `KV` client that broadcasts named events, for the workload `events`. `Announcing` is an alias."""
 
     async def fire_event(self, name: str) -> None:
         """Broadcast the event to all nodes."""

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
+from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.impl.config import NODE_ID_FILE, AgentConfig
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.ports import Ports
@@ -43,7 +44,7 @@ class InvariantViolated(Exception):
     """A violated invariant. The message names the invariant and the nodes involved."""
 
 
-class ClusterInvariantChecker:
+class ClusterInvariantChecker(metaclass=KeepsOldNames):
     """A checker of the Raft and gossip invariants across all agents of one simulated cluster.
 
     The simulator calls `check_invariants_after_step` after each step, which raises InvariantViolated if an

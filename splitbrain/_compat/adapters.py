@@ -12,12 +12,16 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain import workloads
+from splitbrain._compat.renamed import get_renamed_methods
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.test import Workload
 from splitbrain.harness.worlds import BaseCluster, Cluster
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 
 _OLD_WORKLOADS = ("register", "set", "session", "watch", "append", "wr", "gossip")
+
+_OLD_METHODS = {"missing", "knobs", "kv", "members", "leader", "fault_seconds", "recovery_bound"}
+"""The renamed methods that `System` had in ba1630d."""
 
 _WEAKER_MODELS = {
     **{(name, "stale"): "consistent-prefix" for name in ("register", "set", "session", "watch")},
@@ -76,6 +80,7 @@ def _add_missing_promise_method(cls: Any) -> None:
             stacklevel=5,
         )
         cls.promises = promises
+        cls._unrelated_names = get_renamed_methods(System).keys() - _OLD_METHODS
         if cls.settings == ():
             cls.settings = None  # ba1630d passed every --setting to the adapter
 

@@ -12,7 +12,10 @@ from splitbrain.checkers import Checker
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict, pick_most_severe_validity
 
-ADVICE = "is deprecated: call each checker, and combine the results with splitbrain.harness.verdict.worst"
+ADVICE = (
+    "is deprecated: call each checker, and combine the results with "
+    "splitbrain.harness.verdict.pick_most_severe_validity"
+)
 
 
 def guarded(checker: Checker, history: History) -> Verdict:

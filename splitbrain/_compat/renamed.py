@@ -8,6 +8,8 @@ Rules
    A duck-typed object is completed by `accept_old_names` where the harness receives it, and by `isinstance`.
    A system's client is completed by `accept_old_client_names`.
 3. A class that uses the two names for different methods is refused: the harness would call the wrong one.
+4. The old names in a class's `_unrelated_names` get no alias. The class predates those methods, so it can
+   only have helpers of such names.
 
 This module also runs on nodes, with Python 3.10 and the standard library alone.
 """
@@ -17,6 +19,7 @@ This module also runs on nodes, with Python 3.10 and the standard library alone.
 from __future__ import annotations
 
 from abc import ABCMeta, update_abstractmethods
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from inspect import iscoroutinefunction
@@ -119,8 +122,6 @@ _EDGE_EXPLAINER = {
 }
 CLIENT_METHODS = {
     "use": "write_under_lock",
-    "change": "write_at_new_revision",
-    "notifications": "receive_notifications",
     "nearest": "find_nearest_instances",
     "distances": "estimate_round_trip_seconds",
     "fire": "fire_event",
@@ -144,6 +145,7 @@ RENAMED = {
     "checkers.linearizability.online.OnlineRegisterChecker": _ONLINE_CHECKER,
     "checkers.online_set.OnlineSetChecker": _ONLINE_CHECKER,
     "harness.worlds.sim.programs.InvariantChecker": _SIM_WATCH,
+    "impl.simulation.watch.ClusterInvariantChecker": _SIM_WATCH,
     "harness.systems.System": _SYSTEM,
     "harness.systems.Reconfigurable": _SYSTEM,
     "harness.systems.Maintainable": _SYSTEM,
@@ -169,7 +171,6 @@ RENAMED = {
     "checkers.elle.cases.EdgeExplainer": _EDGE_EXPLAINER,
     "checkers.elle.lists.ListAppendExplainer": _EDGE_EXPLAINER,
     "checkers.elle.registers.RwRegisterExplainer": _EDGE_EXPLAINER,
-    "harness.systems.clients.Revisioned": CLIENT_METHODS,
     "harness.systems.clients.OneShotTransactions": CLIENT_METHODS,
     "harness.systems.clients.Streaming": CLIENT_METHODS,
     "harness.systems.clients.Collections": CLIENT_METHODS,
@@ -223,7 +224,8 @@ class KeepsOldNames(_ProtocolMeta):
 
     def __instancecheck__(cls, instance: Any) -> bool:
         if cls._is_protocol:
-            accept_old_names(instance, cls)
+            renamed = get_renamed_methods(cls)
+            _accept_names(instance, {old: new for old, new in renamed.items() if hasattr(cls, new)})
         return super().__instancecheck__(instance)
 
     def __subclasscheck__(cls, subclass: type) -> bool:
@@ -244,25 +246,29 @@ def get_renamed_methods(cls: type) -> dict[str, str]:
 
 def accept_old_names(implementation: object, protocol: type) -> None:
     """Make an object or class that implements `protocol` with the old method names answer to the new ones."""
-    renamed = get_renamed_methods(protocol)
+    _accept_names(implementation, get_renamed_methods(protocol))
+
+
+def _accept_names(implementation: object, renamed: dict[str, str]) -> None:
     if isinstance(implementation, type):
         _add_aliases(implementation, renamed)
         return
     _add_aliases(type(implementation), renamed)
     # A method may also be assigned to the instance, or come from its `__getattr__`.
     own = getattr(implementation, "__dict__", {})
-    for old, new in renamed.items():
+    for old, new in _omit_unrelated_names(type(implementation), renamed).items():
         has_new = hasattr(type(implementation), new) or hasattr(implementation, new)  # evaluates no property
         is_delegated = not has_new and callable(getattr(implementation, old, None))
         if callable(own.get(old)) or is_delegated:
             own[new] = _forward_to_method(implementation, old)
 
 
-def accept_old_client_names(client: object) -> None:
+def accept_old_client_names(client: object, needed: Collection[str] = CLIENT_METHODS.values()) -> None:
     """Make a system's client answer to both names of each method in `CLIENT_METHODS`.
 
     A client inherits from no protocol, and may use an old name for a property. Its `__getattr__` may accept
-    every name, as that of an RPC stub does. It is then called by the old one.
+    every name, as that of an RPC stub does. It is then called by the old one. It is asked only for the
+    methods whose new names are in `needed`, because it may delegate to a property that sends a request.
     """
     cls, own = type(client), getattr(client, "__dict__", {})
     renamed = {
@@ -273,7 +279,8 @@ def accept_old_client_names(client: object) -> None:
     _add_aliases(cls, renamed)
     for old, new in renamed.items():
         is_defined = new in own or hasattr(cls, new)
-        if callable(own.get(old) if is_defined else getattr(client, old, None)):
+        is_delegated = not is_defined and new in needed and callable(getattr(client, old, None))
+        if callable(own.get(old)) or is_delegated:
             own[new] = _forward_to_method(client, old)
 
 
@@ -291,7 +298,13 @@ def _call_method(implementation: object, name: str, /, *arguments: Any, **keywor
     return getattr(implementation, name)(*arguments, **keywords)
 
 
+def _omit_unrelated_names(cls: type, renamed: dict[str, str]) -> dict[str, str]:
+    unrelated = getattr(cls, "_unrelated_names", ())
+    return {old: new for old, new in renamed.items() if old not in unrelated}
+
+
 def _add_aliases(cls: type, renamed: dict[str, str]) -> None:
+    renamed = _omit_unrelated_names(cls, renamed)
     for base in cls.__mro__:
         for old, new in renamed.items():
             # A mixin has no metaclass to update its alias when the method is patched.

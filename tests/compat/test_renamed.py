@@ -15,10 +15,25 @@ from unittest import mock
 import msgspec
 import pytest
 
-from splitbrain import ROOT, Maintainable, Operation, Options, Reconfigurable, Replicated, System, Workload
+from splitbrain import (
+    ROOT,
+    Counting,
+    Maintainable,
+    Operation,
+    Options,
+    Reconfigurable,
+    Replicated,
+    System,
+    Test,
+    Workload,
+)
 from splitbrain._compat.renamed import RENAMED, KeepsOldNames, accept_old_client_names, accept_old_names
+from splitbrain.checkers.elle import orders, visibility
+from splitbrain.checkers.elle.registers import RwRegisterHistory
+from splitbrain.checkers.elle.transactions import from_history
 from splitbrain.checkers.linearizability.models import Counter, Model
 from splitbrain.harness import registry
+from splitbrain.harness.simulation.scenario import RunResult
 from splitbrain.harness.systems.keys import KeyPrefixClient
 from splitbrain.harness.systems.memory import Memory, MemoryKV
 from splitbrain.harness.test import Environment, get_online_checkers
@@ -27,7 +42,10 @@ from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 from splitbrain.harness.worlds.real import client_proxy
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
 from splitbrain.impl.simulation.gossip.pool import Pool
+from splitbrain.impl.simulation.watch import ClusterInvariantChecker
+from splitbrain.workloads._atomic import OneShotAtomicClient, open_atomic_client
 from splitbrain.workloads.register import Register
+from tests.checkers.elle.conftest import in_session, recorded
 
 OPTIONS = Options(("n1",), 1)
 CALLED = set()
@@ -288,3 +306,85 @@ def test_a_proxy_of_a_client_with_both_names_is_accepted(tmp_path):
             await process.wait()
 
     assert asyncio.run(count_through_proxy()) == ["old k", "old k"]
+
+
+def make_test_with_client(client):
+    async def kv(cluster, options, node):
+        return client
+
+    return Test("mine", SimpleNamespace(kv=kv), OPTIONS, Register(), None, 1, 1.0, 1.0, 1.0, 1)
+
+
+def test_a_client_that_delegates_is_asked_only_for_the_methods_that_are_needed():
+    class Library(OldCounter):
+        add = perform = close = OldCounter.count
+
+    class Wrapper:
+        def __getattr__(self, name):
+            return getattr(Library(), name)  # whose `leader` raises
+
+    async def open_clients():
+        counter = await make_test_with_client(Wrapper()).open_system_client(None, "n1", "read_counter_value")
+        assert await counter.read_counter_value("k") == "old k"
+        atomic = await open_atomic_client(make_test_with_client(Wrapper()), None, "n1")
+        assert isinstance(atomic, OneShotAtomicClient)
+
+    asyncio.run(open_clients())
+    assert isinstance(Wrapper(), Counting)
+
+
+def test_a_one_shot_client_need_not_have_the_old_name():
+    client = SimpleNamespace(execute_one_shot_transaction=mock.AsyncMock(return_value="done"), close=None)
+    atomic = asyncio.run(open_atomic_client(make_test_with_client(client), None, "n1"))
+    assert asyncio.run(atomic.perform([])) == "done"
+
+
+def test_a_helper_of_a_client_may_have_a_name_that_no_release_used():
+    class Mine(MemoryKV):
+        def change(self): ...
+
+        def notifications(self): ...
+
+    assert Mine.write_at_new_revision is MemoryKV.write_at_new_revision
+    assert Mine.receive_notifications is MemoryKV.receive_notifications
+
+
+def test_a_helper_of_an_adapter_for_ba1630d_may_have_the_name_of_a_later_method(programs, run):
+    assert "the override is called" in run("python adapter_with_helpers.py", PYTHONPATH=str(ROOT))
+
+
+@pytest.mark.parametrize(
+    ("find", "argument", "transactions"),
+    [
+        (orders.find_anomalies, ["G-nonadjacent-item"], ("wx1 wx2 wx3 ry_", "rx_ wx4", "rx_ wy5", "rx_ wy6")),
+        (visibility.find_violations, "read-atomic", ("wx1 wy1", "rx1 ry_")),
+    ],
+)
+def test_a_duck_typed_explainer_is_called_by_its_old_name(find, argument, transactions):
+    class OldHistory(RwRegisterHistory):
+        def explainer(self):
+            inner = super().explainer()
+            return SimpleNamespace(transactions=inner.transactions, reason=inner.reason)
+
+    columns = from_history(recorded(in_session(*transactions, beside="wz1"), lists=False))
+    history = RwRegisterHistory.from_transactions(columns)
+    expected = [case.summary for cases in find(history, argument).values() for case in cases]
+    history = OldHistory.from_transactions(columns)
+    assert (
+        expected
+        and [case.summary for cases in find(history, argument).values() for case in cases] == expected
+    )
+
+
+def test_the_result_of_a_scenario_has_its_reason():
+    result = RunResult(SimpleNamespace(verdicts=[]), "no liveness", None, None)
+    assert result.reason == result.failure_key == ("no liveness", None)
+
+
+def test_the_invariant_checker_of_proconsul_may_be_extended_under_the_old_names():
+    class Mine(ClusterInvariantChecker):
+        def observe(self, node):
+            super().observe(node)
+            return f"observed {node}"
+
+    assert Mine().check_invariants_after_step("n1") == "observed n1"
