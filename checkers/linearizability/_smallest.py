@@ -132,9 +132,10 @@ class _Shrinker:
     def _is_subset_non_linearizable(self, begin: int, end: int, subset: Mask) -> bool:
         """Return whether the operations in the mask `subset` are certainly not linearizable.
 
-        Operations that extend beyond the events `begin` to `end` are treated as crashed. If `begin` is -1,
-        the object starts in its initial state. Otherwise every possible starting value must fail. The result
-        is False if the check hits a limit.
+        `begin` and `end` are the positions of the first and last event of a window of the history. An
+        operation that starts before the window or finishes after it is treated as indeterminate. If `begin`
+        is -1, the search starts from the object's initial state. Otherwise the state at `begin` is unknown,
+        so the search must fail from every possible state. Returns False if a search hits a limit.
         """
         problem = self.problem
         optional = (problem.finish > end) | (problem.start < begin)
