@@ -21,7 +21,7 @@ from typing import Any
 
 from splitbrain.harness import registry
 from splitbrain.harness.worlds import Cluster, Shape, TrafficShapingWorld
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 
 NODES = ("n1", "n2", "n3")
 PER_SECOND = 10_000
@@ -103,7 +103,7 @@ async def send(cluster: Cluster, shape: Shape, count: int, per_second: int, size
     return told
 
 
-async def answer_us(probes: Probes) -> float:
+async def answer_us(probes: ProbeClient) -> float:
     """Return the round-trip time from n1 to n3 in microseconds: the lowest median of several rounds."""
     rounds = [await probes.ask("n1", "time_exchanges", "s", 500) for _ in range(7)]
     return 1000.0 * min(float(statistics.median(times)) for times in rounds)
@@ -124,7 +124,7 @@ async def measure(cluster: Cluster, count: int, only: str) -> None:
         told = await send(cluster, wanted, 2000, round(2 * RATE_KBIT * 1000 / 8 / 1000), size)
         passed = told["arrived"] * 8 / told["seconds"]
         print(f"{RATE_KBIT:g} kbit/s: {passed:.0f} kbit/s of {2 * RATE_KBIT:g} pass\n")
-    probes = Probes(cluster)
+    probes = ProbeClient(cluster)
     await probes.start()
     assert await probes.can_connect("n1", "s", "n3")
     for name, links in (

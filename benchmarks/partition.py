@@ -20,7 +20,7 @@ import time
 from pathlib import Path
 
 from splitbrain.harness.worlds import Cluster, Link
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
@@ -34,7 +34,7 @@ async def main(rounds: int) -> None:
         cluster = await Netns().open(NODES, Path(directory))
         print(f"five nodes, ready for processes in {(time.perf_counter() - opened) * 1e3:.0f} ms")
         try:
-            probes = Probes(cluster)
+            probes = ProbeClient(cluster)
             await probes.start(*NODES)
             await _verify(probes, HALVES)
             cut, heal = await _measure(cluster, rounds)
@@ -61,7 +61,7 @@ async def _measure(cluster: Cluster, rounds: int) -> tuple[list[float], list[flo
     return cut, heal
 
 
-async def _verify(probes: Probes, cut: set[Link]) -> None:
+async def _verify(probes: ProbeClient, cut: set[Link]) -> None:
     await probes.cluster.cut(cut)
     await probes.assert_only_links_work(LINKS - cut)
     await probes.cluster.cut([])

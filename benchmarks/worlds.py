@@ -18,7 +18,7 @@ from pathlib import Path
 
 from splitbrain.harness import registry
 from splitbrain.harness.worlds import ConfigurableWorld, World
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 HALVES = [(a, b) for a in NODES for b in NODES if (a in NODES[:2]) != (b in NODES[:2])]
@@ -44,12 +44,12 @@ async def measure(world: World, rounds: int) -> Clock:
     clock = Clock()
     with tempfile.TemporaryDirectory() as directory:
         cluster = await world.open(NODES, Path(directory), 0)
-        await Probes(cluster).start(*NODES)
+        await ProbeClient(cluster).start(*NODES)
         await cluster.close()
         clock.start()
         cluster = await world.open(NODES, Path(directory), 0)
         try:
-            probes = Probes(cluster)
+            probes = ProbeClient(cluster)
             await probes.start(*NODES)
             clock.lap("up")
             for _ in range(rounds):

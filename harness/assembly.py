@@ -164,12 +164,12 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     and its key "forbidden" maps each unsupported one to the reason. Return `{}` if the world's capabilities
     do not depend on its hosts, or if `nemesis` needs no optional capability.
     """
-    from splitbrain.harness.worlds import HostDependentWorld
+    from splitbrain.harness.worlds import WorldWithHostSpecificCapabilities
     from splitbrain.nemesis.pause import HELD
 
     named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
     depends_on_host = not _HOST_DEPENDENT.isdisjoint(named) or f":{HELD}" in nemesis
-    if not isinstance(world, HostDependentWorld) or not depends_on_host:
+    if not isinstance(world, WorldWithHostSpecificCapabilities) or not depends_on_host:
         return {}
     return {
         "besides": sorted(world.detect_extra_capabilities()),

@@ -58,7 +58,7 @@ class Client(Protocol):
     async def invoke(self, operation: Operation) -> Any:
         """Perform the operation, and return the value of its `ok` event. A write returns the written value.
 
-        Return a `Versioned` if the system also reports a version. The run loop cancels the call when the
+        Return a `VersionedValue` if the system also reports a version. The run loop cancels the call when the
         operation timeout expires.
 
         Raises `Refused` if the operation definitely had no effect, which includes a compare-and-set that

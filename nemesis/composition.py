@@ -87,7 +87,7 @@ class ComposedNemesis:
     def __init__(self, nemeses: Sequence[Nemesis]) -> None:
         self._by_f = {f: nemesis for nemesis in nemeses for f in nemesis.fs}
         if len(self._by_f) != sum(len(nemesis.fs) for nemesis in nemeses):
-            raise ValueError("two nemeses handle the same function; rename one with f_map")
+            raise ValueError("two nemeses handle the same function; rename the functions of one")
         self.fs = frozenset(self._by_f)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:

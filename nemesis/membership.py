@@ -134,7 +134,7 @@ class MembershipNemesis:
                 await self._replace_node(environment, node)
             case "rename", [node]:
                 await self._stop_node(environment, node)
-                system.rename(node)
+                system.assign_generated_name(node)
                 await self._start_node(environment, node)
             case "move", [node, other]:
                 self._stopped += [node, other]

@@ -63,7 +63,7 @@ def _combine_shapes(first: Shape, second: Shape) -> Shape:
     """Return the shape of a link that has both. At most one of them may do more than delay and hold."""
     is_plain = replace(second, latency_ms=0.0, held=False, trickle_ms=0.0) == ORDINARY
     base = first if is_plain else second
-    if base.protocol and (second if is_plain else first).is_gated:
+    if base.protocol and (second if is_plain else first).is_held_or_trickling:
         base = ORDINARY  # a shape of one protocol would let the other pass the hold
     return replace(
         base,

@@ -89,7 +89,7 @@ def delay_faults_until_trigger_event(moment: str, whole: Package, parts: Sequenc
             f"the moment {ACTION} needs an operator's action and a fault: maintenance,kill:one"
         )
     if name == ELECTION or not (actions and faults):
-        generator = PostponedSchedule(gen.lift(whole.generator))
+        generator = PostponedSchedule(gen.to_generator(whole.generator))
         return replace(whole, nemesis=EventTriggeredNemesis(whole.nemesis, moment), generator=generator)
     return replace(
         whole,

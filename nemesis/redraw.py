@@ -18,7 +18,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.timeline import is_fault, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
-from splitbrain.harness.generator.core import GeneratorWrapper, fill
+from splitbrain.harness.generator.core import GeneratorWrapper, fill_in_process_and_time
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import FallbackFaults, Package
 from splitbrain.nemesis.schedule import (
@@ -63,7 +63,9 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
             return operation, msgspec.structs.replace(self, source=source, order=order)
         assert self.order is not None and self.order.time is not None
         again = (
-            PENDING if self.due is None else fill(msgspec.structs.replace(self.order, time=self.due), context)
+            PENDING
+            if self.due is None
+            else fill_in_process_and_time(msgspec.structs.replace(self.order, time=self.due), context)
         )
         if not isinstance(again, Operation):
             return PENDING
@@ -102,7 +104,7 @@ def build_package_with_fallback_schedules(
     """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):
-        package = replace(package, generator=DurationPreservingSchedule(gen.lift(package.generator)))
+        package = replace(package, generator=DurationPreservingSchedule(gen.to_generator(package.generator)))
     seconds = 2.25 * max(
         SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.fault_seconds)
     )  # a lead-in and two turns
@@ -112,10 +114,14 @@ def build_package_with_fallback_schedules(
         spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)
 
     def draw_fallback_schedule(attempt: int, begin_ns: int) -> Generator:
-        return PostponedSchedule(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)
+        return PostponedSchedule(
+            gen.to_generator(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns
+        )
 
     return replace(
         package,
-        generator=package.generator if timing.alone else RetryingFaultSchedule(gen.lift(package.generator)),
+        generator=package.generator
+        if timing.alone
+        else RetryingFaultSchedule(gen.to_generator(package.generator)),
         spare=dict.fromkeys(package.kinds, FallbackFaults(draw_fallback_schedule, seconds)),
     )

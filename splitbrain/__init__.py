@@ -86,6 +86,7 @@ __all__ = (
     "UniqueIds",
     "Verdict",
     "Versioned",
+    "VersionedValue",
     "Watching",
     "Whole",
     "Workload",
@@ -98,7 +99,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Model
     from splitbrain.harness import generator
     from splitbrain.harness.generator import Operation, Source
-    from splitbrain.harness.history import History, Op, Versioned
+    from splitbrain.harness.history import History, Op, Versioned, VersionedValue
     from splitbrain.harness.systems import (
         Exemption,
         Maintainable,
@@ -159,7 +160,7 @@ else:
         "checkers.linearizability.models": ("IMPOSSIBLE", "Model"),
         "harness": ("generator",),
         "harness.generator": ("Operation", "Source"),
-        "harness.history": ("History", "Op", "Versioned"),
+        "harness.history": ("History", "Op", "Versioned", "VersionedValue"),
         "harness.systems": (
             "Maintainable",
             "Operated",

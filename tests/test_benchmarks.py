@@ -36,7 +36,7 @@ BENCHMARKS = {
     "raft_seeds": ("-m benchmarks.raft_seeds --seeds=0:1", "0 failures in 1 seeds"),
     "soak": ("benchmarks/soak.py --minutes=0.05 --nemesis=none --nodes=1 --store={out}", "oldest agent"),
     "zones": ("benchmarks/zones.py --operations=1000", "invalid"),
-    "mutants": ("-m benchmarks.mutants --seeds=1 --only=MatchesOnSending --output={out}", "| 22 |"),
+    "mutants": ("-m benchmarks.mutants --seeds=1 --only=AdvancesMatchIndexOnSend --output={out}", "| 22 |"),
 }
 """Each with something that it prints when all went well."""
 NEED_NETNS = ("failover", "partition", "links", "soak")

@@ -107,7 +107,7 @@ class Planted(Release):
 
 @pytest.mark.nightly
 def test_a_row_is_found_only_if_its_fixed_version_passes(tmp_path):
-    broken, correct = Planted("proconsul", "", "AppliesByChance"), Planted("proconsul", "")
+    broken, correct = Planted("proconsul", "", "AppliesNondeterministically"), Planted("proconsul", "")
     real = Row(1, "Real", "https://example.org", broken, correct, "problem/violation")
     unfixed = replace(real, number=2, fixed=broken)
     command.measure([real, unfixed], tmp_path)

@@ -20,7 +20,15 @@ import msgspec
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.online import OnlineRegisterChecker
 from splitbrain.checkers.versions.stale_reads import StaleReads
-from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
+from splitbrain.harness.generator import (
+    PENDING,
+    Context,
+    Generator,
+    Operation,
+    Source,
+    Step,
+    fill_in_process_and_time,
+)
 from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
@@ -192,7 +200,7 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
             if drawn.startswith("cas") and not self.compares:
                 drawn = "write"
             template = slot.build_operation(drawn, values, process)
-        operation = fill(template, context)
+        operation = fill_in_process_and_time(template, context)
         if not isinstance(operation, Operation):
             return PENDING
         slot = msgspec.structs.replace(slot, begun=slot.begun + 1)

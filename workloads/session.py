@@ -21,7 +21,7 @@ from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
-from splitbrain.harness.history import Op, Versioned
+from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -101,7 +101,7 @@ class SessionClient:
             return await self._kv.read(key)
         value, version = await self._kv.watch(key, 0, 0.0)
         # A missing key has the store's index, but its own version is 0.
-        return Versioned(value, version if value is not None else 0)
+        return VersionedValue(value, version if value is not None else 0)
 
     async def close(self) -> None:
         await self._kv.close()

@@ -303,7 +303,7 @@ def _require_file_format(file: str, wanted: str) -> None:
     with files.open_decompressed(path) as opened:
         head = files.convert_to_utf8(path, opened.read(1 << 16), is_whole=False)
     is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
-    is_json = formats.detect(head, formats.ReadOptions()).name == "json"
+    is_json = formats.detect_format(head, formats.ReadOptions()).name == "json"
     if not is_empty and is_json != (wanted == "json"):
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
 

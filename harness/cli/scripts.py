@@ -43,7 +43,7 @@ from splitbrain.harness.simulation.script_formatting import format_script, forma
 from splitbrain.harness.simulation.search import (
     REPLAY_SECONDS,
     ScriptSearch,
-    Trial,
+    TrialResult,
     TrialsCannotRun,
     run_search,
 )
@@ -217,7 +217,7 @@ class _SearchProgress:
         self._began = self._printed = time.monotonic()
         self._saved: Scenario | None = None
 
-    def report_trials(self, ended: Sequence[Trial]) -> None:
+    def report_trials(self, ended: Sequence[TrialResult]) -> None:
         best = None if self._search.best is None else self._search.best.scenario_with_trial_counts
         if best == self._saved and time.monotonic() - self._printed < _SILENCE_SECONDS_MAX:
             return

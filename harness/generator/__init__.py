@@ -15,8 +15,8 @@ Rules
 3. `update(context, event)` passes an invocation or completion to a generator, and returns the generator to
    continue with. A generator also receives events that it did not cause.
 4. Times are integer nanoseconds since the run began. Durations in arguments are seconds, as in asyncio.
-5. All randomness comes from `context.random`. `keyed(name, ...)` gives a generator its own stream, so that
-   a change in one part of a test does not change the draws of the others.
+5. All randomness comes from `context.random`. `with_own_random_stream(name, ...)` gives a generator its own
+   stream, so that a change in one part of a test does not change the draws of the others.
 
 Threads and processes
 ---------------------
@@ -29,7 +29,7 @@ The context tracks which threads are free. A set of threads is a bit mask (bit i
 
 Sources
 -------
-Wherever a generator is expected, these literals are accepted too (`lift` converts them):
+Wherever a generator is expected, these literals are accepted too (`to_generator` converts them):
 
 - `None`: no operations.
 - an `Operation`: emitted once, with the time and a free process filled in.
@@ -37,7 +37,7 @@ Wherever a generator is expected, these literals are accepted too (`lift` conver
 - a function that takes no argument or the context, and returns a source. When that source is exhausted, the
   function is called again, until it returns None.
 
-The design, and the combinators' names and meanings, follow Jepsen's `jepsen.generator`
+The design, and most combinators' names and meanings, follow Jepsen's `jepsen.generator`
 (github.com/jepsen-io/generator). A combinator's docstring notes any difference. `harness.generator.simulate`
 runs a generator in virtual time.
 """
@@ -69,12 +69,14 @@ from splitbrain.harness.generator.combinators import (
     once,
     phases,
     process_limit,
+    rename_operations,
     repeat,
     synchronize,
     then,
     trace,
     until_ok,
     validate,
+    with_own_random_stream,
 )
 from splitbrain.harness.generator.core import (
     EXHAUSTED,
@@ -85,12 +87,15 @@ from splitbrain.harness.generator.core import (
     GeneratorError,
     Operation,
     Pending,
+    RandomStreams,
     Source,
     Step,
     Streams,
     Thread,
     fill,
+    fill_in_process_and_time,
     lift,
+    to_generator,
 )
 from splitbrain.harness.generator.timing import (
     cycle_times,
@@ -111,6 +116,7 @@ __all__ = [
     "GeneratorError",
     "Operation",
     "Pending",
+    "RandomStreams",
     "Source",
     "Step",
     "Streams",
@@ -126,6 +132,7 @@ __all__ = [
     "each_thread",
     "f_map",
     "fill",
+    "fill_in_process_and_time",
     "filter_operations",
     "flip_flop",
     "keyed",
@@ -141,6 +148,7 @@ __all__ = [
     "once",
     "phases",
     "process_limit",
+    "rename_operations",
     "repeat",
     "reserve",
     "shortest_any",
@@ -149,7 +157,9 @@ __all__ = [
     "synchronize",
     "then",
     "time_limit",
+    "to_generator",
     "trace",
     "until_ok",
     "validate",
+    "with_own_random_stream",
 ]

@@ -1,6 +1,6 @@
 """Combinators that choose between generators, or assign generators to threads.
 
-Each takes sources (`harness.generator.lift`) and returns a generator.
+Each takes sources (`harness.generator.to_generator`) and returns a generator.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from splitbrain.harness.generator.core import (
     Source,
     Step,
     Thread,
-    lift,
     replace_generator_at,
+    to_generator,
     update_generators,
 )
 from splitbrain.harness.history import NEMESIS, Op
@@ -88,12 +88,12 @@ class _AnyOfGenerator(msgspec.Struct, frozen=True):
 
 def any_of(*sources: Source) -> Generator:
     """Emit the earliest operation of any source, until all sources are exhausted."""
-    return _AnyOfGenerator(tuple(lift(source) for source in sources), "all")
+    return _AnyOfGenerator(tuple(to_generator(source) for source in sources), "all")
 
 
 def shortest_any(*sources: Source) -> Generator:
     """Emit the earliest operation of any source, until one source is exhausted."""
-    return _AnyOfGenerator(tuple(lift(source) for source in sources), "first")
+    return _AnyOfGenerator(tuple(to_generator(source) for source in sources), "first")
 
 
 class _MixGenerator(msgspec.Struct, frozen=True):
@@ -129,7 +129,7 @@ def mix(*sources: Source) -> Generator:
     The sources' `update` methods are never called. If the chosen source has no operation ready, the next one
     is tried, whereas Jepsen's `mix` would stall.
     """
-    return _MixGenerator(tuple(lift(source) for source in sources))
+    return _MixGenerator(tuple(to_generator(source) for source in sources))
 
 
 class _FlipFlopGenerator(msgspec.Struct, frozen=True):
@@ -151,7 +151,7 @@ class _FlipFlopGenerator(msgspec.Struct, frozen=True):
 def flip_flop(first: Source, second: Source) -> Generator:
     """Alternate between the operations of two sources. Stop when the source whose turn it is has none
     left."""
-    return _FlipFlopGenerator((lift(first), lift(second)), 0)
+    return _FlipFlopGenerator((to_generator(first), to_generator(second)), 0)
 
 
 # --- Choosing threads --------------------------------------------------------------------------------
@@ -188,7 +188,7 @@ def on_threads(predicate: Callable[[Thread], bool], source: Source) -> Generator
     The predicate must be pure, because its results are cached.
     """
     # The cache belongs to the generator. A global one would keep alive all that a predicate refers to.
-    return _ThreadRestrictedGenerator(lift(source), cache(partial(_filter_thread_mask, predicate)))
+    return _ThreadRestrictedGenerator(to_generator(source), cache(partial(_filter_thread_mask, predicate)))
 
 
 def _is_client(thread: Thread) -> bool:
@@ -250,12 +250,12 @@ class _PerThreadGenerator(msgspec.Struct, frozen=True):
 
 def each_thread(source: Source) -> Generator:
     """Run an independent copy of the source on every thread."""
-    return _PerThreadGenerator(lift(source), "thread", {})
+    return _PerThreadGenerator(to_generator(source), "thread", {})
 
 
 def each_process(source: Source) -> Generator:
     """Run an independent copy of the source in every process. After a crash, a thread starts a new copy."""
-    return _PerThreadGenerator(lift(source), "process", {})
+    return _PerThreadGenerator(to_generator(source), "process", {})
 
 
 class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
@@ -311,4 +311,6 @@ def reserve(*reservations: tuple[int, Source], default: Source = None) -> Genera
     rest read. Operations for the same time are chosen at random, weighted by their sources' thread counts.
     """
     counts = tuple(count for count, _ in reservations)
-    return _ReservedThreadsGenerator(counts, (*(lift(source) for _, source in reservations), lift(default)))
+    return _ReservedThreadsGenerator(
+        counts, (*(to_generator(source) for _, source in reservations), to_generator(default))
+    )

@@ -1,6 +1,6 @@
 """Combinators that sequence, repeat, limit and transform the operations of generators.
 
-Each takes sources (`harness.generator.lift`) and returns a generator.
+Each takes sources (`harness.generator.to_generator`) and returns a generator.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from splitbrain.harness.generator.core import (
     Source,
     Step,
     is_generator,
-    lift,
+    to_generator,
 )
 from splitbrain.harness.history import Op
 
@@ -33,7 +33,7 @@ _log = logging.getLogger("splitbrain.harness.generator")
 
 def concat(*sources: Source) -> Generator:
     """Emit all operations of each source, one source after another."""
-    return lift(list(sources))
+    return to_generator(list(sources))
 
 
 def then(first: Source, second: Source) -> Generator:
@@ -43,7 +43,7 @@ def then(first: Source, second: Source) -> Generator:
 
 def phases(*sources: Source) -> Generator:
     """Emit each source in turn, waiting until every thread is free before each one."""
-    return lift([synchronize(source) for source in sources])
+    return to_generator([synchronize(source) for source in sources])
 
 
 class _BarrierGenerator(GeneratorWrapper, frozen=True):
@@ -53,7 +53,7 @@ class _BarrierGenerator(GeneratorWrapper, frozen=True):
 
 def synchronize(source: Source) -> Generator:
     """Wait until all threads are free at the same time, and then emit the source."""
-    return _BarrierGenerator(lift(source))
+    return _BarrierGenerator(to_generator(source))
 
 
 # --- Repeating and limiting --------------------------------------------------------------------------
@@ -73,7 +73,7 @@ class _CountLimitGenerator(GeneratorWrapper, frozen=True):
 
 def limit(count: int, source: Source) -> Generator:
     """Emit at most `count` operations of the source."""
-    return _CountLimitGenerator(lift(source), count)
+    return _CountLimitGenerator(to_generator(source), count)
 
 
 def once(source: Source) -> Generator:
@@ -99,7 +99,7 @@ def repeat(source: Source, count: int = -1) -> Generator:
     For example, `repeat(Operation("read"), 3)` emits three reads. If the source is a function, it is called
     again for each repetition, so it can return a different operation each time.
     """
-    return _RepeatGenerator(lift(source), count)
+    return _RepeatGenerator(to_generator(source), count)
 
 
 class _CycleGenerator(GeneratorWrapper, frozen=True):
@@ -122,7 +122,7 @@ class _CycleGenerator(GeneratorWrapper, frozen=True):
 
 def cycle(source: Source, count: int = -1) -> Generator:
     """Emit the whole source `count` times, or forever by default."""
-    generator = lift(source)
+    generator = to_generator(source)
     return _CycleGenerator(generator, generator, count)
 
 
@@ -149,7 +149,7 @@ def process_limit(count: int, source: Source) -> Generator:
     number of such operations that a checker must handle. Only processes that performed an operation count,
     whereas Jepsen counts all that could have.
     """
-    return _ProcessLimitGenerator(lift(source), count, frozenset())
+    return _ProcessLimitGenerator(to_generator(source), count, frozenset())
 
 
 class _ConcurrencyLimitGenerator(GeneratorWrapper, frozen=True):
@@ -174,7 +174,7 @@ class _ConcurrencyLimitGenerator(GeneratorWrapper, frozen=True):
 
 def concurrency_limit(count: int, source: Source) -> Generator:
     """Emit the source with at most `count` of its operations in flight. Use it for client operations only."""
-    return _ConcurrencyLimitGenerator(lift(source), count, frozenset())
+    return _ConcurrencyLimitGenerator(to_generator(source), count, frozenset())
 
 
 def _is_completion(event: Op) -> bool:
@@ -203,7 +203,7 @@ class _UntilOkGenerator(GeneratorWrapper, frozen=True):
 
 def until_ok(source: Source) -> Generator:
     """Emit the source until one of its operations completes as `ok`."""
-    return _UntilOkGenerator(lift(source), frozenset(), False)
+    return _UntilOkGenerator(to_generator(source), frozenset(), False)
 
 
 # --- Transforming ------------------------------------------------------------------------------------
@@ -223,10 +223,10 @@ class _MapGenerator(GeneratorWrapper, frozen=True):
 
 def map_operations(function: Callable[[Operation], Operation], source: Source) -> Generator:
     """Apply the function to each operation of the source, like Jepsen's `map`."""
-    return _MapGenerator(lift(source), function)
+    return _MapGenerator(to_generator(source), function)
 
 
-def f_map(names: dict[str, str], source: Source) -> Generator:
+def rename_operations(names: dict[str, str], source: Source) -> Generator:
     """Emit the source with each operation's name (`f`) translated through `names`. Unlisted names stay the
     same.
 
@@ -255,7 +255,7 @@ class _FilterGenerator(GeneratorWrapper, frozen=True):
 
 def filter_operations(predicate: Callable[[Operation], bool], source: Source) -> Generator:
     """Emit only the operations that satisfy the predicate, like Jepsen's `filter`."""
-    return _FilterGenerator(lift(source), predicate)
+    return _FilterGenerator(to_generator(source), predicate)
 
 
 class _UpdateHookGenerator(GeneratorWrapper, frozen=True):
@@ -266,7 +266,7 @@ class _UpdateHookGenerator(GeneratorWrapper, frozen=True):
         return (step[0], _UpdateHookGenerator(step[1], self.function)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
-        source = lift(self.function(self.source, context, event))
+        source = to_generator(self.function(self.source, context, event))
         return self if source is self.source else _UpdateHookGenerator(source, self.function)
 
 
@@ -277,7 +277,7 @@ def on_update(function: Callable[[Generator, Context, Op], Source], source: Sour
     The function returns the source to continue with. The source sees the event only if the function calls
     `source.update`.
     """
-    return _UpdateHookGenerator(lift(source), function)
+    return _UpdateHookGenerator(to_generator(source), function)
 
 
 class _IndependentlySeededGenerator(GeneratorWrapper, frozen=True):
@@ -295,13 +295,13 @@ class _IndependentlySeededGenerator(GeneratorWrapper, frozen=True):
         )
 
 
-def keyed(name: str, source: Source) -> Generator:
+def with_own_random_stream(name: str, source: Source) -> Generator:
     """Give the source its own stream of random numbers, called `name`.
 
     The numbers for its n-th operation depend only on the seed, `name` and n. Other generators cannot change
     them, and neither can operations that were generated but then discarded.
     """
-    return _IndependentlySeededGenerator(lift(source), name, 0)
+    return _IndependentlySeededGenerator(to_generator(source), name, 0)
 
 
 # --- Debugging ---------------------------------------------------------------------------------------
@@ -325,7 +325,7 @@ class _TracingGenerator(GeneratorWrapper, frozen=True):
 
 def trace(label: str, source: Source, write: Callable[[str], None] = _log.info) -> Generator:
     """Emit the source, and log each call of its `op` and `update` methods through `write`."""
-    return _TracingGenerator(lift(source), label, write)
+    return _TracingGenerator(to_generator(source), label, write)
 
 
 class _ValidatingGenerator(GeneratorWrapper, frozen=True):
@@ -360,13 +360,13 @@ def _find_step_error(step: Any, context: Context) -> str | None:
         return "op must return (Operation, Generator), PENDING or None"
     operation = step[0]
     if operation.process is None or operation.time is None:
-        return "the operation has no process or no time (see splitbrain.harness.generator.fill)"
+        return "the operation has no process or no time (see splitbrain.generator.fill_in_process_and_time)"
     if operation.time < context.time:
         return f"the operation's time is before now, {context.time}"
     if not context.is_free(operation.process):
         return f"process {operation.process!r} is not free"
     if not is_generator(step[1]):
-        return f"{step[1]!r} is not a generator (see splitbrain.harness.generator.lift)"
+        return f"{step[1]!r} is not a generator (see splitbrain.generator.to_generator)"
     return None
 
 
@@ -376,4 +376,9 @@ def validate(source: Source) -> Generator:
     The result raises GeneratorError if the source breaks a rule or raises an exception. The docstring of
     `splitbrain.generator` lists the rules. The run loop validates every generator.
     """
-    return _ValidatingGenerator(lift(source))
+    return _ValidatingGenerator(to_generator(source))
+
+
+# Earlier names.
+f_map = rename_operations
+keyed = with_own_random_stream

@@ -86,7 +86,7 @@ class _SplitMix64(Random):
         return x ^ (x >> 31)
 
 
-class Streams:
+class RandomStreams:
     """Named random streams derived from one seed. Draws from one stream do not affect the others."""
 
     def __init__(self, seed: int) -> None:
@@ -125,7 +125,7 @@ class Context(msgspec.Struct, frozen=True, gc=False):
     processes: tuple[int | str, ...]
     """Each thread's process: index i for thread i, the last for the nemesis."""
     random: Random
-    streams: Streams
+    streams: RandomStreams
 
     @staticmethod
     def initial(concurrency: int, seed: int = 0) -> Context:
@@ -138,7 +138,7 @@ class Context(msgspec.Struct, frozen=True, gc=False):
             all_threads,
             (*range(concurrency), NEMESIS),
             Random(seed),
-            Streams(seed),
+            RandomStreams(seed),
         )
 
     def restrict_to_threads(self, mask: int) -> Context:
@@ -261,16 +261,16 @@ Step: TypeAlias = tuple[Operation, Generator] | Pending | None
 Source: TypeAlias = (
     Generator | Operation | Iterable[Any] | Callable[[], Any] | Callable[[Context], Any] | None
 )
-"""A generator, or a literal that `lift` converts to one: None, an `Operation`, an iterable of sources, or a
-function that returns a source. The nested sources are typed `Any`, because mypy cannot express the
-recursion."""
+"""A generator, or a literal that `to_generator` converts to one: None, an `Operation`, an iterable of
+sources, or a function that returns a source. The nested sources are typed `Any`, because mypy cannot express
+the recursion."""
 
 
 class GeneratorError(Exception):
     """A violation of the generator contract. The message names the generator and what it returned."""
 
 
-def fill(operation: Operation, context: Context) -> Operation | Pending:
+def fill_in_process_and_time(operation: Operation, context: Context) -> Operation | Pending:
     """Fill in the operation's process and time. Return PENDING if no suitable process is free."""
     process = operation.process
     if process is None:
@@ -293,7 +293,7 @@ def is_generator(source: object) -> TypeGuard[Generator]:
     return hasattr(source, "op") and hasattr(source, "update")
 
 
-def lift(source: Source) -> Generator:
+def to_generator(source: Source) -> Generator:
     """Convert a source (None, an operation, an iterable, a function or a generator) to a generator.
 
     Raises GeneratorError for any other value.
@@ -350,7 +350,7 @@ class SingleOperationGenerator(msgspec.Struct, frozen=True):
     operation: Operation
 
     def op(self, context: Context) -> Step:
-        operation = fill(self.operation, context)
+        operation = fill_in_process_and_time(self.operation, context)
         return PENDING if isinstance(operation, Pending) else (operation, EXHAUSTED)
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -402,13 +402,13 @@ class IterableGenerator(msgspec.Struct, frozen=True):
         while cell is not None:
             if current is None:
                 if isinstance(cell.element, Operation):
-                    operation = fill(cell.element, context)
+                    operation = fill_in_process_and_time(cell.element, context)
                     return (
                         PENDING
                         if isinstance(operation, Pending)
                         else (operation, IterableGenerator(cell.next_node, None))
                     )
-                current = lift(cell.element)
+                current = to_generator(cell.element)
             step = current.op(context)
             if isinstance(step, tuple):
                 return step[0], IterableGenerator(cell, step[1])
@@ -440,7 +440,7 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
             if current is None:
                 result = self.function(context) if self.takes_context else self.function()
                 if isinstance(result, Operation):
-                    operation = fill(result, context)
+                    operation = fill_in_process_and_time(result, context)
                     return (
                         PENDING
                         if isinstance(operation, Pending)
@@ -450,7 +450,7 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
                     return None
                 if isinstance(result, Pending):
                     return PENDING
-                current = lift(result)
+                current = to_generator(result)
             step = current.op(context)
             if isinstance(step, tuple):
                 return step[0], self._copy_with_current_source(step[1])
@@ -505,3 +505,9 @@ def update_generators(sources: tuple[Generator, ...], context: Context, event: O
         if updated is not source:
             sources = replace_generator_at(sources, index, updated)
     return sources
+
+
+# Earlier names.
+fill = fill_in_process_and_time
+lift = to_generator
+Streams = RandomStreams

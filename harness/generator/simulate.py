@@ -19,7 +19,7 @@ from splitbrain.harness.generator.core import (
     GeneratorError,
     Operation,
     Source,
-    lift,
+    to_generator,
 )
 from splitbrain.harness.history import NEMESIS, Op, OpType
 
@@ -49,7 +49,7 @@ class Simulation:
     """An event loop in virtual time that runs a generator against a simulated system."""
 
     def __init__(self, source: Source, complete: Complete, context: Context) -> None:
-        self.generator: Generator = validate(lift(source))
+        self.generator: Generator = validate(to_generator(source))
         self.complete = complete
         self.context = context
         self.events: list[Op] = []

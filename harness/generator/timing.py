@@ -1,6 +1,6 @@
 """Combinators that control when operations happen. Durations are in seconds.
 
-Each takes sources (`harness.generator.lift`) and returns a generator.
+Each takes sources (`harness.generator.to_generator`) and returns a generator.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from splitbrain.harness.generator.core import (
     Operation,
     Source,
     Step,
-    lift,
     replace_generator_at,
+    to_generator,
     update_generators,
 )
 from splitbrain.harness.history import Op
@@ -47,7 +47,7 @@ class _TimeLimitGenerator(GeneratorWrapper, frozen=True):
 
 def time_limit(seconds: float, source: Source) -> Generator:
     """Emit the source for `seconds`, counted from its first operation."""
-    return _TimeLimitGenerator(lift(source), nanoseconds(seconds), None)
+    return _TimeLimitGenerator(to_generator(source), nanoseconds(seconds), None)
 
 
 class _StaggerGenerator(GeneratorWrapper, frozen=True):
@@ -74,7 +74,7 @@ def stagger(seconds: float, source: Source) -> Generator:
     The intervals apply to all threads together, so they set the total rate. If operations fall behind, the
     generator does not catch up, so a cluster that recovers is not hit by a burst.
     """
-    return _StaggerGenerator(lift(source), nanoseconds(seconds), 0)
+    return _StaggerGenerator(to_generator(source), nanoseconds(seconds), 0)
 
 
 class _FixedIntervalGenerator(GeneratorWrapper, frozen=True):
@@ -96,7 +96,7 @@ class _FixedIntervalGenerator(GeneratorWrapper, frozen=True):
 def delay(seconds: float, source: Source) -> Generator:
     """Emit the source with exactly `seconds` between operations. If they fall behind, emit them faster to
     catch up."""
-    return _FixedIntervalGenerator(lift(source), nanoseconds(seconds), None)
+    return _FixedIntervalGenerator(to_generator(source), nanoseconds(seconds), None)
 
 
 def _copy_with_time(operation: Operation, time: int) -> Operation:
@@ -165,5 +165,5 @@ def cycle_times(*schedule: float | Source) -> Generator:
         if not isinstance(duration, int | float) or duration <= 0 or isinstance(source, int | float):
             raise GeneratorError("cycle_times takes alternating seconds (more than 0) and generators")
         durations.append(nanoseconds(duration))
-        sources.append(lift(source))
+        sources.append(to_generator(source))
     return _TimedRotationGenerator(tuple(durations), tuple(sources), None)

@@ -62,6 +62,7 @@ from splitbrain.harness.history.op import (
     Op,
     OpType,
     Versioned,
+    VersionedValue,
     encode,
 )
 from splitbrain.harness.history.stored import EventData
@@ -86,6 +87,7 @@ __all__ = [
     "Operations",
     "Values",
     "Versioned",
+    "VersionedValue",
     "encode",
 ]
 

@@ -14,7 +14,7 @@ import msgspec
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text, python_text
-from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import is_header
 
 SEPARATORS = ",;\t|"
@@ -34,12 +34,12 @@ def detect_separator(line: str, options: ReadOptions) -> str | None:
     return None
 
 
-def parse(path: Path, text: str, separator: str) -> Records:
+def parse(path: Path, text: str, separator: str) -> ParsedRecords:
     """Parse CSV text into one record per row, keyed by the column names in the header.
 
     The header is the first line that is not blank. Raises BrokenHistory if the text is malformed.
     """
-    records = Records(path, [], [], untyped=True)
+    records = ParsedRecords(path, [], [], untyped=True)
     line, line_feeds = 0, text.count("\n")
 
     def iter_lines_without_comments() -> Iterator[str]:

@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn
-from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import find_record_array
 
 _TYPE = re.compile(r"[ \t]:(invoke|ok|fail|info)(?!\S)", re.IGNORECASE)
@@ -37,12 +37,12 @@ def parse_elements_with_limits(
         raise limits.LimitExceeded(str(error.line).join(error_location.rsplit("{line}", 1)), limit) from None
 
 
-def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Records:
+def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> ParsedRecords:
     """Parse the text of an EDN history file into records. Raises BrokenHistory, LimitExceeded.
 
     `enclosed` says that the records are wrapped in a vector or a list.
     """
-    records = Records(path, [], [])
+    records = ParsedRecords(path, [], [])
     place = f"{path}:{{line}}"
     try:
         for line, element in parse_elements_with_limits(text, place, enclosed):
@@ -68,12 +68,12 @@ def is_jepsen_log(text: str) -> bool:
     return any(map(_split_log_line, text.split("\n")))
 
 
-def parse_jepsen_log(path: Path, text: str) -> Records:
+def parse_jepsen_log(path: Path, text: str) -> ParsedRecords:
     """Parse the operations in a Jepsen log. Other lines are skipped, with a warning that counts them.
 
     Raises BrokenHistory, LimitExceeded.
     """
-    records = Records(path, [], [])
+    records = ParsedRecords(path, [], [])
     skipped: list[int] = []
     parsed: dict[str, tuple[Any, Any, str | None]] = {}
     lines = text.split("\n")

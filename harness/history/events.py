@@ -33,7 +33,12 @@ from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
 from splitbrain.harness.history.chronology import check_index_fields_match_line_order, sort_events_by_time
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
-from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, format_truncated_repr
+from splitbrain.harness.history.records import (
+    ParsedRecords,
+    ReadOptions,
+    format_field_list,
+    format_truncated_repr,
+)
 from splitbrain.harness.history.roles import (
     EVENT,
     FieldRoles,
@@ -64,7 +69,7 @@ _MICRO = frozenset({"r", "w", "append", "read", "write"})
 _INT64 = np.iinfo(np.int64)
 
 
-def build_history(records: Records, options: ReadOptions) -> History:
+def build_history(records: ParsedRecords, options: ReadOptions) -> History:
     """Build a `History` from the records that were parsed from a file. Raises BrokenHistory,
     LimitExceeded."""
     _check_records_are_maps(records, options)
@@ -101,7 +106,7 @@ def build_history(records: Records, options: ReadOptions) -> History:
     )
 
 
-def _check_records_are_maps(records: Records, options: ReadOptions) -> None:
+def _check_records_are_maps(records: ParsedRecords, options: ReadOptions) -> None:
     """Raise BrokenHistory if a record is not a map.
 
     Also drop the first or the last record, with a warning, if it holds metadata instead of an event.

@@ -38,14 +38,14 @@ from splitbrain.harness.history import (
 )
 from splitbrain.harness.history.files import open_decompressed
 from splitbrain.harness.history.json_array import write_json
-from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.writers import WRITERS, write_edn
 
 __all__ = [
     "WRITERS",
     "ReadOptions",
-    "detect",
+    "detect_format",
     "open_decompressed",
     "opened",
     "read",
@@ -129,7 +129,7 @@ def _pause_garbage_collection() -> Iterator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Format:
+class DetectedFormat:
     """The detected format of a history file, and the offset at which its records start."""
 
     name: Literal["json", "edn", "csv", "log", "empty", "unknown"]
@@ -139,7 +139,7 @@ class Format:
     separator: str = ""
 
 
-def detect(data: bytes, options: ReadOptions) -> Format:
+def detect_format(data: bytes, options: ReadOptions) -> DetectedFormat:
     """Detect the format of a history file, such as JSON, EDN or CSV. Leading comments and titles are
     skipped."""
     preamble: list[str] = []
@@ -147,20 +147,20 @@ def detect(data: bytes, options: ReadOptions) -> Format:
     while len(preamble) <= _PREAMBLE_LINES:
         position = _BLANK.match(data, position).end()  # type: ignore[union-attr]
         if position == len(data):
-            return Format("unknown" if preamble else "empty")
+            return DetectedFormat("unknown" if preamble else "empty")
         if tag := _COLLECTION_TAG.match(data, position):
             position = tag.end()
         if _STARTS_DATA.match(data, position):
             # Jepsen's log starts with a description of the test in EDN.
             if preamble and edn_text.is_jepsen_log(data[:_LOG_SAMPLE_BYTES].decode(errors="replace")):
-                return Format("log")
-            return Format("edn" if _STARTS_EDN.match(data, position) else "json", position, preamble)
+                return DetectedFormat("log")
+            return DetectedFormat("edn" if _STARTS_EDN.match(data, position) else "json", position, preamble)
         end = data.find(b"\n", position) % (len(data) + 1)
         line = data[position : min(end, position + (1 << 17))].decode(errors="replace")
         comment = _COMMENT.match(data, position)
         separator = csv_text.detect_separator(line, options) if not comment or line[0] in "#;" else None
         if separator is not None and (not comment or _is_csv_data_row(data, end + 1, separator, line)):
-            return Format("csv", data.rfind(b"\n", 0, position) + 1, preamble, separator)
+            return DetectedFormat("csv", data.rfind(b"\n", 0, position) + 1, preamble, separator)
         if comment:
             position = comment.end()
         elif _LIKE_AN_EVENT.search(line):
@@ -168,7 +168,7 @@ def detect(data: bytes, options: ReadOptions) -> Format:
         else:
             preamble += [line.strip()] if line.strip(csv_text.SEPARATORS + ' "\r') else []
             position = end
-    return Format("unknown")
+    return DetectedFormat("unknown")
 
 
 def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) -> bool:
@@ -181,11 +181,11 @@ def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) ->
     return not is_other and line.count(separator) >= header.count(separator)
 
 
-def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
-    format_ = detect(data, options)
+def _parse_records(path: Path, data: bytes, options: ReadOptions) -> ParsedRecords:
+    format_ = detect_format(data, options)
     notes: list[str] = []
     if format_.name == "empty":
-        return Records(path, [], [], [f"{path}: the file is empty"])
+        return ParsedRecords(path, [], [], [f"{path}: the file is empty"])
     if format_.preamble:
         count, first = len(format_.preamble), format_truncated_repr(format_.preamble[0])
         notes.append(f"{path}: {count} lines before the history are skipped; the first is {first}")
@@ -204,7 +204,7 @@ def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
     return records
 
 
-def _parse_jepsen_log(path: Path, data: bytes, notes: list[str]) -> Records:
+def _parse_jepsen_log(path: Path, data: bytes, notes: list[str]) -> ParsedRecords:
     text = files.decode_text(path, data, notes)
     if edn_text.is_jepsen_log(text):
         return edn_text.parse_jepsen_log(path, text)

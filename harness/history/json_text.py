@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, files
-from splitbrain.harness.history.records import ReadOptions, Records
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions
 from splitbrain.harness.history.roles import find_record_array
 
 _STRING = rb'"[^"\\\n]*+(?:\\.[^"\\\n]*+)*+"'
@@ -90,7 +90,7 @@ def _build_structure_index(path: Path, data: bytes, first_line: int = 1) -> _Jso
     return _JsonStructureIndex(np.concatenate(all_marks), np.concatenate(all_depths))
 
 
-def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
+def parse(path: Path, data: bytes, options: ReadOptions) -> ParsedRecords:
     """Parse a JSON history file into records.
 
     The file may have one object per line, an array of objects, or an object that contains such an array.
@@ -109,7 +109,7 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
         _check_wrapper_for_duplicate_fields(path, outline, values[0], depth)
         values = inner
     lines, members = (column[before : before + len(values)] for column in outline.locate_objects(depth))
-    records = Records(path, values, lines.tolist(), notes)
+    records = ParsedRecords(path, values, lines.tolist(), notes)
     if set(map(type, values)) <= {dict}:
         repeated = members != np.fromiter(map(len, values), np.int64, len(values))
         if repeated.any():

@@ -24,7 +24,7 @@ from splitbrain.harness.history import (
     stored,
 )
 from splitbrain.harness.history.events import AMBIGUOUS_IF_FALSE, TRIES, normalize_transaction
-from splitbrain.harness.history.op import NotAnEvent, decode
+from splitbrain.harness.history.op import InvalidEventLine, decode
 from splitbrain.harness.history.records import ReadOptions
 from splitbrain.harness.history.table import READS, find_function_synonyms, normalize_function_name
 
@@ -76,7 +76,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         history = History(
             stored.parse(path, data, warnings, check_limits_and_field_names), source=path, warnings=warnings
         )
-    except (_NotNativeFormatError, NotAnEvent, BrokenHistory):
+    except (_NotNativeFormatError, InvalidEventLine, BrokenHistory):
         return None
     return history if _is_already_normalized(history, options) else None
 

@@ -58,7 +58,7 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
     written."""
 
 
-class Versioned(NamedTuple):
+class VersionedValue(NamedTuple):
     """A result together with the object's version. A client's `invoke` returns it to set `Op.version`."""
 
     value: Any
@@ -80,23 +80,23 @@ def encode(op: Op) -> bytes:
 
 
 def decode(line: bytes) -> Op:
-    """Decode one line of `history.jsonl`. Raises NotAnEvent."""
+    """Decode one line of `history.jsonl`. Raises InvalidEventLine."""
     try:
         return _decoder.decode(line)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         shown = line if len(line) <= 80 else line[:77] + b"..."
-        raise NotAnEvent(f"{error}: {shown.decode('utf-8', 'replace')}") from error
+        raise InvalidEventLine(f"{error}: {shown.decode('utf-8', 'replace')}") from error
 
 
 def decode_lines(lines: bytes) -> list[Op]:
-    """Decode several lines of `history.jsonl`. Raises NotAnEvent, without a line number."""
+    """Decode several lines of `history.jsonl`. Raises InvalidEventLine, without a line number."""
     try:
         return _decoder.decode_lines(lines)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise NotAnEvent(str(error)) from error
+        raise InvalidEventLine(str(error)) from error
 
 
-class NotAnEvent(ValueError):
+class InvalidEventLine(ValueError):
     """A line is not the JSON encoding of an `Op`."""
 
 
@@ -112,3 +112,8 @@ class BrokenHistory(Exception):
         self.line = line
         """The line number, from 1. For a history built in memory, the event's position from 1."""
         self.why = why
+
+
+# Earlier names.
+Versioned = VersionedValue
+NotAnEvent = InvalidEventLine

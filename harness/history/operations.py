@@ -18,7 +18,7 @@ from itertools import pairwise
 from typing import Any
 
 from splitbrain.harness.history import NEMESIS, edn
-from splitbrain.harness.history.records import ReadOptions, Records, format_truncated_repr
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import (
     OPERATION,
     FieldRoles,
@@ -48,7 +48,7 @@ _CODES = {
 """The numbers of the functions in Porcupine's key-value and etcd models, by the models' fields."""
 
 
-def merge_porcupine_calls_and_returns(records: Records) -> None:
+def merge_porcupine_calls_and_returns(records: ParsedRecords) -> None:
     """Merge each pair of Porcupine call and return events into one operation record, in place.
 
     These events have no timestamps, so their positions in the file serve as times. Records in other formats
@@ -82,7 +82,7 @@ def merge_porcupine_calls_and_returns(records: Records) -> None:
     records.maps, records.lines = operations, lines
 
 
-def flatten_nested_fields(records: Records, options: ReadOptions) -> None:
+def flatten_nested_fields(records: ParsedRecords, options: ReadOptions) -> None:
     """Flatten nested maps in the records, in place: {"Input": {"Key": 1}} becomes {"Input.Key": 1}.
 
     This applies to `Input` and `Output`, and to any map that a dotted name in `--field` refers to.

@@ -35,7 +35,7 @@ class ReadOptions:
 
 
 @dataclass(slots=True)
-class Records:
+class ParsedRecords:
     """The records that were parsed from a history file, as dicts with the file's own field names.
 
     Each record describes either one event or a whole operation.

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.history.records import ReadOptions, Records, format_field_list
+from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_field_list
 
 TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
 TYPES |= {"call": "invoke", "return": "ok", "success": "ok", "timeout": "info", "unknown": "info"}
@@ -181,7 +181,7 @@ def describe_ignored_fields(path: Path, names: Iterable[Any]) -> list[str]:
     ]
 
 
-def format_warning_for_ok_records_with_errors(records: Records, rows: Sequence[int]) -> str:
+def format_warning_for_ok_records_with_errors(records: ParsedRecords, rows: Sequence[int]) -> str:
     """Return the warning about records that have both the type `ok` and an error."""
     return (
         f"{records.path}:{records.lines[rows[0]]}: {len(rows)} operations are ok but have an error; they "
@@ -200,7 +200,7 @@ class FieldRoles:
     A role is the meaning of a field. For example, a field named "client" has the role "process".
     """
 
-    def __init__(self, records: Records, options: ReadOptions) -> None:
+    def __init__(self, records: ParsedRecords, options: ReadOptions) -> None:
         self.records = records
         self.options = options
         self.types = TYPES | {normalize_keyword(theirs) or "": ours for theirs, ours in options.types.items()}

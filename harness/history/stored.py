@@ -22,7 +22,14 @@ from splitbrain.harness.history.columns import (
     build_value_columns,
     encode_process,
 )
-from splitbrain.harness.history.op import TYPE_CODES, BrokenHistory, NotAnEvent, Op, decode, decode_lines
+from splitbrain.harness.history.op import (
+    TYPE_CODES,
+    BrokenHistory,
+    InvalidEventLine,
+    Op,
+    decode,
+    decode_lines,
+)
 
 _SCAN_BYTES = 4 << 20
 """The file size from which the compiled scanner saves more time than it takes to load."""
@@ -97,7 +104,7 @@ class LazyEventList(Sequence[Op]):
             with self._path.open("rb") as file:
                 file.seek(begin)
                 rows = decode_lines(file.read(end - begin))
-        except (NotAnEvent, OSError):
+        except (InvalidEventLine, OSError):
             rows = []
         if len(rows) != last - first:
             raise BrokenHistory(self._path, first + 1, "the file was changed while the history was in use")
@@ -114,7 +121,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
         try:
             decode(torn)
             body = data + b"\n"
-        except NotAnEvent:
+        except InvalidEventLine:
             warnings.append(describe_truncated_line(path, body.count(b"\n") + 1, len(torn)))
     events = _scan_events(path, body, inspect) if len(body) >= _SCAN_BYTES else None
     if events is None:
@@ -142,7 +149,7 @@ def _decode_all(path: Path, body: bytes) -> list[Op]:
         rows = decode_lines(body)
         if len(rows) == body.count(b"\n"):
             return rows
-    except NotAnEvent:
+    except InvalidEventLine:
         pass
     for number, line in enumerate(body.removesuffix(b"\n").split(b"\n"), 1):
         _decode_event(path, number, line)
@@ -154,7 +161,7 @@ def _decode_event(path: Path, number: int, line: bytes) -> Op:
         raise BrokenHistory(path, number, "an empty line")
     try:
         return decode(line)
-    except NotAnEvent as error:
+    except InvalidEventLine as error:
         raise BrokenHistory(path, number, str(error)) from error
 
 

@@ -13,7 +13,7 @@ import msgspec
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
-from splitbrain.harness.generator.core import fill
+from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.simulation.candidates import get_script
 from splitbrain.harness.simulation.fault_script import ScriptStep, rename_nodes
@@ -76,7 +76,9 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
             and context.time < due + nanoseconds(LINE_TIMEOUT_SECONDS)
         )
         label = _format_label(self.position) if is_fault_start(step.f) else None
-        operation = fill(Operation(AWAIT_MOMENT if is_waiting else step.f, label, time=due), context)
+        operation = fill_in_process_and_time(
+            Operation(AWAIT_MOMENT if is_waiting else step.f, label, time=due), context
+        )
         if not isinstance(operation, Operation):
             return PENDING
         return operation, msgspec.structs.replace(self, events_left=2)

@@ -25,7 +25,7 @@ from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.simulation import pool
 from splitbrain.harness.simulation.candidates import get_script
 from splitbrain.harness.simulation.scenario import Scenario
-from splitbrain.harness.simulation.search import REPLAY_SECONDS, Trial
+from splitbrain.harness.simulation.search import REPLAY_SECONDS, TrialResult
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.workers import capacity
@@ -129,7 +129,7 @@ class ParallelTrials:
         self._scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
         self._aborted, self._abort = multiprocessing.Pipe(duplex=False)
         self._pool = pool.start_pool(jobs, self._aborted)
-        self._running: dict[Future[Trial], Scenario] = {}
+        self._running: dict[Future[TrialResult], Scenario] = {}
 
     def now(self) -> float:
         return time.monotonic()
@@ -144,14 +144,14 @@ class ParallelTrials:
             future = self._pool.submit(_run_trial, *arguments)
         self._running[future] = scenario
 
-    def wait(self, seconds: float) -> list[Trial]:
+    def wait(self, seconds: float) -> list[TrialResult]:
         trials = []
         for future in wait(self._running, seconds, FIRST_COMPLETED).done:
             scenario = self._running.pop(future)
             if (error := future.exception()) is None:
                 trials.append(future.result())
             else:
-                trials.append(Trial(scenario, False, 0.0, describe_exception(error), has_started=False))
+                trials.append(TrialResult(scenario, False, 0.0, describe_exception(error), has_started=False))
         return trials
 
     def close(self) -> None:
@@ -164,7 +164,7 @@ class ParallelTrials:
             shutil.rmtree(self._scratch, ignore_errors=True)
 
 
-def _run_trial(scenario: Scenario, scratch: Path, module_directories: Sequence[Path]) -> Trial:
+def _run_trial(scenario: Scenario, scratch: Path, module_directories: Sequence[Path]) -> TrialResult:
     began, root = time.monotonic(), Path(tempfile.mkdtemp(dir=scratch))
     try:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -177,7 +177,7 @@ def _run_trial(scenario: Scenario, scratch: Path, module_directories: Sequence[P
         shutil.rmtree(root, ignore_errors=True)
     outcome, seconds = run.results.outcome, time.monotonic() - began
     if run.has_symptom or outcome in store.KEPT:
-        return Trial(scenario, run.has_symptom, seconds)
+        return TrialResult(scenario, run.has_symptom, seconds)
     if outcome == "setup failed":
-        return Trial(scenario, False, seconds, run.results.summary, has_started=False)
-    return Trial(scenario, False, seconds, list_failure_signatures(run.results)[0])
+        return TrialResult(scenario, False, seconds, run.results.summary, has_started=False)
+    return TrialResult(scenario, False, seconds, list_failure_signatures(run.results)[0])

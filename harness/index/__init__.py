@@ -111,19 +111,19 @@ def _write_pages(seen: StoreSnapshot, names: Sequence[str]) -> None:
         folder.mkdir(parents=True, exist_ok=True)
     seen = seen.copy_with_night_pages(names)
     for name, folder in zip(names[:-1], folders, strict=False):
-        _write_night_files(folder, build_night_view(seen, name), within=True)
+        _write_night_files(folder, build_night_view(seen, name), is_night_directory=True)
     last = build_night_view(seen)
     for folder in folders[-1:]:
-        _write_night_files(folder, last, within=True)
-    _write_night_files(seen.root, last, within=False)
+        _write_night_files(folder, last, is_night_directory=True)
+    _write_night_files(seen.root, last, is_night_directory=False)
 
 
-def _write_night_files(folder: Path, shown: NightView, *, within: bool) -> None:
+def _write_night_files(folder: Path, view: NightView, *, is_night_directory: bool) -> None:
     # Imported here: templates take longer than a command line should take to start.
     from splitbrain.harness.index import junit, summary
     from splitbrain.harness.index.page import render_night_page
     from splitbrain.harness.report import pages
 
-    pages.write(folder / JUNIT, junit.format_junit(shown))
-    pages.write(folder / SUMMARY, summary.format_markdown(shown))
-    pages.write(folder / nights.PAGE, render_night_page(shown, within=within))
+    pages.write(folder / JUNIT, junit.format_junit(view))
+    pages.write(folder / SUMMARY, summary.format_markdown(view))
+    pages.write(folder / nights.PAGE, render_night_page(view, within=is_night_directory))

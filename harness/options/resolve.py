@@ -87,10 +87,10 @@ def find_named_hosts(options: Options) -> Sequence[str] | None:
 
 def is_using_running_cluster(options: Options) -> bool:
     """Return whether the options select an existing cluster, which another tool has started."""
-    from splitbrain.harness.worlds import AdoptingWorld
+    from splitbrain.harness.worlds import WorldWithExistingNodes
 
     chosen = build_world(options)
-    return isinstance(chosen, AdoptingWorld) and chosen.adopts
+    return isinstance(chosen, WorldWithExistingNodes) and chosen.adopts
 
 
 def list_node_names(options: Options) -> list[str]:

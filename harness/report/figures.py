@@ -127,9 +127,9 @@ class Figure(BokehModel):
         tool = BokehModel("HoverTool", renderers=renderers, tooltips=tooltips, point_policy="follow_mouse")
         self._tools.append(tool)
 
-    def set_ticks(self, ticks: Iterable[float], words: Mapping[Any, str]) -> None:
+    def set_ticks(self, ticks: Iterable[float], labels: Mapping[Any, str]) -> None:
         """Set the ticks of the vertical axis, and their labels."""
-        self.axis.attributes |= {"ticker": make_fixed_ticker(ticks), "major_label_overrides": words}
+        self.axis.attributes |= {"ticker": make_fixed_ticker(ticks), "major_label_overrides": labels}
 
 
 def make_fixed_ticker(ticks: Iterable[float]) -> BokehModel:

@@ -25,7 +25,13 @@ from typing import Any
 from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import KINDS, NETWORK, FaultKind, get_fault_kind
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
-from splitbrain.harness.worlds import AuditableCluster, Cluster, InjectionError, Link, SyscallFaultCluster
+from splitbrain.harness.worlds import (
+    Cluster,
+    FaultVerifyingCluster,
+    InjectionError,
+    Link,
+    SyscallFaultCluster,
+)
 
 LINKS_MAX = 210
 """The maximum number of links to probe: all links of 15 nodes. A larger cluster is sampled, because more
@@ -48,7 +54,7 @@ class FaultVerifier:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._probed = cluster if isinstance(cluster, AuditableCluster) else None
+        self._probed = cluster if isinstance(cluster, FaultVerifyingCluster) else None
         self._links: frozenset[Link] = frozenset()
         """The links that passed a probe before the first fault. No others can be checked."""
         self._unverified = "this world cannot probe links"

@@ -73,7 +73,7 @@ def build_final_operations_for_clientless_nodes(test: Test, running: Set[str]) -
 
 def _limit_rate(test: Test, source: Source) -> Generator:
     """Limit the rate of the operations, so that retries do not flood a node that is down."""
-    return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
+    return gen.clients(gen.with_own_random_stream("final", gen.stagger(1 / test.rate, source)))
 
 
 class LastCompletionTracker:

@@ -43,7 +43,7 @@ from splitbrain.harness.generator import (
     Operation,
     Source,
     Thread,
-    lift,
+    to_generator,
     validate,
 )
 from splitbrain.harness.generator.core import EXHAUSTED
@@ -52,7 +52,7 @@ from splitbrain.harness.run.recorder import Recorder, UnrecordableValue
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.test import Client
 from splitbrain.harness.worlds import InjectionError, SetupError
-from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
+from splitbrain.harness.worlds.attempts import ATTEMPT, OperationAttempt
 from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
 
 PATIENCE = 1.0
@@ -169,7 +169,7 @@ class Interpreter:
             for name in names:
                 self._start_worker(name)
         self._context = self._context.with_random_stream(Random(f"{self._seed}/{purpose}"))
-        self._generator = validate(lift(source))
+        self._generator = validate(to_generator(source))
         self._deadline, self._stop_when, self._ending = deadline, stop_when, False
         self._awaited = self._everyone if await_clients else self._context.nemesis_mask
         self._await_clients, self._patient = await_clients, patient
@@ -405,7 +405,7 @@ class Interpreter:
                 overdue_timer = self._loop.call_later(
                     seconds, self._abandon_slow_operation, thread, operation
                 )
-                why, usable, attempt = None, True, Attempt()
+                why, usable, attempt = None, True, OperationAttempt()
                 if client is None:
                     client, why = await self._open_thread_client(thread)
                 if client is None:

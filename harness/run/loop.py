@@ -66,13 +66,13 @@ from splitbrain.harness.worlds import (
     Cluster,
     Exit,
     InjectionError,
-    OnDemandFeatureWorld,
     PackageInstallingWorld,
     SetupError,
     World,
     WorldError,
+    WorldWithLazyFaultSetup,
 )
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +191,7 @@ class _RunState:
         self._begin_phase("setup")
         cluster: Cluster | None = None
         try:
-            if isinstance(self.world, OnDemandFeatureWorld):
+            if isinstance(self.world, WorldWithLazyFaultSetup):
                 self.world.needed = self.test.nemesis.capabilities
             if isinstance(self.world, PackageInstallingWorld):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
@@ -291,7 +291,7 @@ class _RunState:
             with suppress(StoreError):  # writing the history reports a full disk
                 store.record_system_version(self.directory, version)
 
-    def _record_cluster_start_time(self, speed: Speed) -> None:
+    def _record_cluster_start_time(self, speed: ClusterTimeScale) -> None:
         """Add the cluster's wall clock to the run's record, if it differs from the machine's."""
         if speed.factor != 1:
             with suppress(StoreError):  # writing the history reports a full disk

@@ -139,7 +139,9 @@ class PhaseRunner:
         self.driver.begin_phase("main")
         script = test.script
         if script is None:
-            paced = gen.keyed("clients", gen.stagger(1 / test.rate, test.workload.generator(test)))
+            paced = gen.with_own_random_stream(
+                "clients", gen.stagger(1 / test.rate, test.workload.generator(test))
+            )
             script = Script(paced, test.nemesis.generator, final=True)
         clients, nemesis = gen.clients(script.operations), gen.nemesis(script.faults)
         left = await self.driver.run_generator(

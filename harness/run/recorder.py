@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.history import NEMESIS, Op, OpType, Versioned
+from splitbrain.harness.history import NEMESIS, Op, OpType, VersionedValue
 
 FLUSH_SECONDS = 0.02
 _FLUSH_BYTES = 1 << 16
@@ -83,7 +83,7 @@ class Recorder:
         Raises UnrecordableValue if the event cannot be encoded as JSON.
         """
         version = None
-        if value.__class__ is Versioned:
+        if value.__class__ is VersionedValue:
             value, version = value
         op = Op(self.recorded, self.now(), kind, process, f, key, value, error, node, version)
         try:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Options, Replicated
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import Cluster
@@ -26,9 +26,9 @@ _PAUSE = 0.2
 _READ_TIMEOUT_SECONDS = 10.0
 """The timeout for reading one node's copy, which may be large."""
 
-_MISSING = Versioned(None, 0)
+_MISSING = VersionedValue(None, 0)
 
-Copy = Mapping[str, Versioned]
+Copy = Mapping[str, VersionedValue]
 
 
 async def compare_replicas(
@@ -80,7 +80,7 @@ async def compare_replicas(
         await asyncio.sleep(_PAUSE)
 
 
-def find_differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, Versioned]]:
+def find_differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, VersionedValue]]:
     """Compare the nodes' copies of the data. Map each key on which they differ to every node's value."""
     if not copies:
         return {}

@@ -18,16 +18,20 @@ import time
 
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.harness.worlds.fast_loop import FastCluster, FastLoop
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.fast_loop import AcceleratedEventLoop, ClusterWithAdjustableSpeed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 
-async def accelerate_cluster(cluster: Cluster, factor: int) -> Speed:
-    """Make a new cluster's time pass `factor` times as fast, and return its `Speed`. Raises SetupError."""
+async def accelerate_cluster(cluster: Cluster, factor: int) -> ClusterTimeScale:
+    """Make a new cluster's time pass `factor` times as fast, and return its `ClusterTimeScale`. Raises
+    SetupError."""
     now_ns = time.time_ns()
-    speed = Speed(factor, host_ns=now_ns, cluster_ns=now_ns)
+    speed = ClusterTimeScale(factor, host_ns=now_ns, cluster_ns=now_ns)
     if factor != 1:
-        if not (isinstance(cluster, FastCluster) and isinstance(asyncio.get_running_loop(), FastLoop)):
+        if not (
+            isinstance(cluster, ClusterWithAdjustableSpeed)
+            and isinstance(asyncio.get_running_loop(), AcceleratedEventLoop)
+        ):
             raise SetupError(f"--speed={factor}: this world cannot run faster; netns, docker and ssh can")
         await cluster.set_speed(speed)
     return speed

@@ -41,23 +41,23 @@ async def _install_and_start_cluster(system: System, cluster: Cluster, options: 
     await _call_adapter(system, "join_nodes_into_cluster", cluster, options)
 
 
-async def _call_adapter(system: System, step: str, *given: object) -> None:
-    """Call the adapter's method `step`. Raises SetupError if it has a wrong signature or fails."""
-    method = getattr(system, step)
+async def _call_adapter(system: System, method_name: str, *given: object) -> None:
+    """Call the adapter's method `method_name`. Raises SetupError if it has a wrong signature or fails."""
+    method = getattr(system, method_name)
     try:
         inspect.signature(method).bind(*given)
     except TypeError as error:
-        wanted = ", ".join(inspect.signature(getattr(System, step)).parameters)
-        raise SetupError(f"the system's `{step}` must take ({wanted}): {error}") from error
+        wanted = ", ".join(inspect.signature(getattr(System, method_name)).parameters)
+        raise SetupError(f"the system's `{method_name}` must take ({wanted}): {error}") from error
     try:
         work = method(*given)
         if not inspect.isawaitable(work):
-            raise SetupError(f"the system's `{step}` is not `async def`")
+            raise SetupError(f"the system's `{method_name}` is not `async def`")
         await work
     except (SetupError, InjectionError):
         raise
     except Exception as error:
-        raise SetupError(f"the system's `{step}` failed: {describe_exception(error)}") from error
+        raise SetupError(f"the system's `{method_name}` failed: {describe_exception(error)}") from error
 
 
 async def _probe_node_readiness(test: Test, cluster: Cluster, node: str, began: float) -> str:

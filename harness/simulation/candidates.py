@@ -83,11 +83,11 @@ def list_first_candidates(
     ]
     # A fault that was lucky may never be lucky again, so harsher variants cannot wait for a first failure.
     harsher = [
-        *_kill_at_held_calls(windows[0]),
-        *_increase_client_load(windows[2]),
-        *_increase_client_load(build_scenario_with_faults([])),
+        *_iter_variants_with_kill_at_syscall(windows[0]),
+        *_iter_variants_with_more_load(windows[2]),
+        *_iter_variants_with_more_load(build_scenario_with_faults([])),
     ]
-    harsher += [*_aim_faults_at_leader(windows[0]), *_shorten_waits(windows[2])]
+    harsher += [*_iter_variants_aimed_at_leader(windows[0]), *_iter_variants_with_shorter_waits(windows[2])]
     nearest, others = (
         windows[:4],
         [build_scenario_with_faults([]), *windows[4:], *alone, *harsher, by_the_clock],
@@ -101,14 +101,19 @@ def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
     """Return the scripts that differ from `best` in one way, grouped by the name of that way."""
     ways = (
         *(
-            _drop_faults,
-            _increase_client_load,
-            _aim_faults_at_leader,
-            _shorten_waits,
-            _narrow_delays,
-            _kill_at_held_calls,
+            _iter_variants_with_fewer_faults,
+            _iter_variants_with_more_load,
+            _iter_variants_aimed_at_leader,
+            _iter_variants_with_shorter_waits,
+            _iter_variants_with_narrower_delays,
+            _iter_variants_with_kill_at_syscall,
         ),
-        *(_drop_nodes, _shorten_trial, _drop_victims, _lengthen_trial_and_rest),
+        *(
+            _iter_variants_with_fewer_nodes,
+            _iter_variants_with_shorter_trial,
+            _iter_variants_with_one_target_node,
+            _iter_variants_with_longer_trial_or_rest,
+        ),
     )
     return {way.__name__: _deduplicate([one for one in way(best) if one != best]) for way in ways}
 
@@ -150,7 +155,7 @@ def _copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenari
     return replace(scenario, script=script, time_limit=float(seconds))
 
 
-def _replace_step(scenario: Scenario, position: int, **fields: Any) -> Scenario:
+def _copy_with_step_changed(scenario: Scenario, position: int, **fields: Any) -> Scenario:
     steps = list(get_script(scenario).steps)
     steps[position] = replace(steps[position], **fields)
     return _copy_with_steps(scenario, steps)
@@ -163,7 +168,7 @@ def _deduplicate(scenarios: Sequence[Scenario]) -> list[Scenario]:
 # --- Simpler ------------------------------------------------------------------------------------------------
 
 
-def _drop_faults(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with no fault, with three consecutive ones, without a kind, or without a part."""
     steps = get_script(best).steps
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
@@ -187,7 +192,7 @@ def _drop_faults(best: Scenario) -> Iterator[Scenario]:
     yield from of_full_length
 
 
-def _drop_nodes(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
     """Yield the script on three nodes, and on one. The nodes that its faults hit least often are removed."""
     steps = get_script(best).steps
     names = generate_node_names(best.nodes)
@@ -203,18 +208,18 @@ def _drop_nodes(best: Scenario) -> Iterator[Scenario]:
         }
         kept = sorted(sorted(names, key=lambda name: -uses[name])[:count], key=names.index)
         new = dict(zip(kept, names, strict=False))
-        smaller = [_restrict_step(step, new, set(names) - set(kept)) for step in steps]
+        smaller = [_restrict_step_to_kept_nodes(step, new, set(names) - set(kept)) for step in steps]
         if all(_has_target(step) for step in smaller if is_fault_start(step.f)):
             servers = max(1, sum(names.index(name) < best.servers for name in kept))
             yield _copy_with_steps(replace(best, nodes=count, servers=servers), smaller)
 
 
-def _restrict_step(step: ScriptStep, new: dict[str, str], gone: Collection[str]) -> ScriptStep:
-    value = rename_nodes(_remove_nodes(step.value, gone), new)
+def _restrict_step_to_kept_nodes(step: ScriptStep, new: dict[str, str], gone: Collection[str]) -> ScriptStep:
+    value = rename_nodes(_copy_value_without_nodes(step.value, gone), new)
     return replace(step, value=value, leader=new.get(step.leader or ""), logger=new.get(step.logger or ""))
 
 
-def _remove_nodes(value: Any, gone: Collection[str]) -> Any:
+def _copy_value_without_nodes(value: Any, gone: Collection[str]) -> Any:
     """Return a copy of a fault's value without the nodes `gone` and their links."""
 
     def mentions_removed_node(item: Any) -> bool:
@@ -227,7 +232,7 @@ def _remove_nodes(value: Any, gone: Collection[str]) -> Any:
     if isinstance(value, dict):
         kept = ((key, item) for key, item in value.items() if key not in gone)
         return {
-            key: _remove_nodes(item, gone)
+            key: _copy_value_without_nodes(item, gone)
             for key, item in kept
             if not (isinstance(item, str) and item in gone)
         }
@@ -242,29 +247,29 @@ def _has_target(step: ScriptStep) -> bool:
     return any(step.value.get(name) for name in ("nodes", "cut", "links", "clocks"))
 
 
-def _shorten_trial(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_shorter_trial(best: Scenario) -> Iterator[Scenario]:
     seconds = max(_TRIAL_SECONDS_MIN, float(math.ceil(best.time_limit / 2)))
     yield _copy_with_steps(replace(best, time_limit=min(seconds, best.time_limit)), get_script(best).steps)
 
 
-def _drop_victims(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_one_target_node(best: Scenario) -> Iterator[Scenario]:
     for position, step in enumerate(get_script(best).steps):
         nodes = step.value.get("nodes", ()) if is_fault_start(step.f) else ()
         if len(nodes) > 1:
             spared = [node for node in nodes if node != step.leader]
             for one in [*([step.leader] if step.leader in nodes else []), spared[0]]:
-                yield _replace_step(best, position, value={**step.value, "nodes": [one]})
+                yield _copy_with_step_changed(best, position, value={**step.value, "nodes": [one]})
 
 
 # --- Harsher ------------------------------------------------------------------------------------------------
 
 
-def _increase_client_load(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_more_load(best: Scenario) -> Iterator[Scenario]:
     clients = 2 * best.concurrency if 2 * best.concurrency <= _CLIENTS_MAX else best.concurrency
     yield replace(best, rate=max(best.rate, min(3 * best.rate, _RATE_MAX / best.speed)), concurrency=clients)
 
 
-def _shorten_waits(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_shorter_waits(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with more rounds in the same time: all waits shorter, and then the longest ones."""
     steps = get_script(best).steps
     long = [position for position, step in enumerate(steps) if step.after > _REST_SECONDS_MIN]
@@ -278,25 +283,25 @@ def _shorten_waits(best: Scenario) -> Iterator[Scenario]:
         )
 
 
-def _aim_faults_at_leader(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_aimed_at_leader(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with one fault aimed at the leader, which it may have hit by luck."""
     for position, step in enumerate(get_script(best).steps):
         if len(step.victims) == 1 and step.logger is None and best.nodes > 1:
-            yield _replace_step(best, position, leader=step.victims[0])
+            yield _copy_with_step_changed(best, position, leader=step.victims[0])
 
 
-def _narrow_delays(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_narrower_delays(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with each half of a random delay, or with a random delay in place of a fixed one."""
     for position, step in enumerate(get_script(best).steps):
         if step.jitter > _JITTER_SECONDS_MIN:
             half = round_seconds(step.jitter / 2)
-            yield _replace_step(best, position, jitter=half)
-            yield _replace_step(best, position, jitter=half, delay=round_seconds(step.delay + half))
+            yield _copy_with_step_changed(best, position, jitter=half)
+            yield _copy_with_step_changed(best, position, jitter=half, delay=round_seconds(step.delay + half))
         elif step.delay > _JITTER_SECONDS_MIN:
-            yield _replace_step(best, position, delay=0.0, jitter=round_seconds(1.5 * step.delay))
+            yield _copy_with_step_changed(best, position, delay=0.0, jitter=round_seconds(1.5 * step.delay))
 
 
-def _kill_at_held_calls(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_kill_at_syscall(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with one kill that waits for the node's next write or sync, and holds that first.
 
     A lucky kill may have hit between such a call and its end. The hold makes that window wide.
@@ -330,11 +335,11 @@ def _kill_at_held_calls(best: Scenario) -> Iterator[Scenario]:
             yield _copy_with_steps(best, precise)
 
 
-def _lengthen_trial_and_rest(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_longer_trial_or_rest(best: Scenario) -> Iterator[Scenario]:
     """Yield the script with a longer trial, and with a longer rest in which the cluster can recover."""
     steps = get_script(best).steps
     yield replace(
         best, time_limit=max(best.time_limit, min(2 * best.time_limit, _TRIAL_SECONDS_MAX * best.speed))
     )
     if steps and steps[0].after < _REST_SECONDS_MAX:
-        yield _replace_step(best, 0, after=round_seconds(max(2 * steps[0].after, 1.0)))
+        yield _copy_with_step_changed(best, 0, after=round_seconds(max(2 * steps[0].after, 1.0)))

@@ -28,7 +28,7 @@ _BATCH_SIZE = 16
 little."""
 
 
-class Batch(msgspec.Struct):
+class SeedBatch(msgspec.Struct):
     """A batch of seeds for one worker."""
 
     plan: SweepPlan
@@ -51,7 +51,9 @@ def run_seeds_on_cluster(
         waiting = 0
         while True:
             while waiting < 2 * dask.count_worker_threads(client) and (batch := [*islice(work, _BATCH_SIZE)]):
-                results.add(client.submit(_run_batch, msgspec.json.encode(Batch(plan, batch)), pure=False))
+                results.add(
+                    client.submit(_run_batch, msgspec.json.encode(SeedBatch(plan, batch)), pure=False)
+                )
                 waiting += 1
             if not waiting:
                 return
@@ -65,17 +67,17 @@ def run_seeds_on_cluster(
 
 
 def _run_batch(encoded: bytes) -> bytes:
-    """Simulate the seeds of a JSON-encoded `Batch` in a subprocess, and return the results as JSON.
+    """Simulate the seeds of a JSON-encoded `SeedBatch` in a subprocess, and return the results as JSON.
 
     If the subprocess dies, its current seed counts as failed, and a new subprocess runs the rest.
     """
-    batch = msgspec.json.decode(encoded, type=Batch)
+    batch = msgspec.json.decode(encoded, type=SeedBatch)
     done: list[SeedResult] = []
     while left := batch.work[len(done) :]:
         began = time.monotonic()
         process = subprocess.run(
             [sys.executable, "-P", "-m", "splitbrain.harness.simulation.dask"],
-            input=msgspec.json.encode(Batch(batch.plan, left)),
+            input=msgspec.json.encode(SeedBatch(batch.plan, left)),
             capture_output=True,
             env=os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
             check=False,
@@ -95,7 +97,7 @@ def _run_batch(encoded: bytes) -> bytes:
 def _main() -> None:
     output = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    batch = msgspec.json.decode(sys.stdin.buffer.read(), type=Batch)
+    batch = msgspec.json.decode(sys.stdin.buffer.read(), type=SeedBatch)
     for workload, seed in batch.work:
         output.write(msgspec.json.encode(run_seed(batch.plan, workload, seed)) + b"\n")
         output.flush()

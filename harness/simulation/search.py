@@ -56,7 +56,7 @@ class TrialsCannotRun(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class TrialResult:
     """The result of running a candidate once."""
 
     scenario: Scenario
@@ -77,13 +77,13 @@ class TrialRunner(Protocol):
 
     def start(self, scenario: Scenario) -> None: ...
 
-    def wait(self, seconds: float) -> Sequence[Trial]:
+    def wait(self, seconds: float) -> Sequence[TrialResult]:
         """Return the trials that have ended, waiting at most `seconds` for the first."""
         ...
 
 
 @dataclass(slots=True, eq=False)
-class Candidate:
+class CandidateScript:
     """A script and the results of its trials."""
 
     scenario: Scenario
@@ -123,9 +123,9 @@ class ScriptSearch:
     ) -> None:
         """Begin with the candidates `first`. `is_possible` says whether a script's faults can be injected."""
         self._is_possible = is_possible
-        self.best: Candidate | None = None
-        self.trials: list[Trial] = []
-        self._candidates: dict[bytes, Candidate] = {}
+        self.best: CandidateScript | None = None
+        self.trials: list[TrialResult] = []
+        self._candidates: dict[bytes, CandidateScript] = {}
         self._first = {
             self._find_candidate(one): place / 2 for place, one in enumerate(filter(is_possible, first))
         }
@@ -161,7 +161,7 @@ class ScriptSearch:
                 return candidate.scenario
         return None
 
-    def record_trial(self, trial: Trial) -> None:
+    def record_trial(self, trial: TrialResult) -> None:
         """Count a trial of a script that `choose_next_script` returned. Raises TrialsCannotRun."""
         candidate = self._find_candidate(trial.scenario)
         candidate.running -= 1
@@ -189,12 +189,12 @@ class ScriptSearch:
                     rank = place / 2 + _LONG_SCRIPT_RANK * (len(get_script(one).faults) > FAULTS_MAX)
                     self._queue[self._find_candidate(one, "" if is_smaller else way)] = rank
 
-    def _find_candidate(self, scenario: Scenario, way: str = "") -> Candidate:
+    def _find_candidate(self, scenario: Scenario, way: str = "") -> CandidateScript:
         family = way or " ".join(step.f for step in get_script(scenario).faults)
         key = msgspec.json.encode(scenario)
-        return self._candidates.setdefault(key, Candidate(scenario, compute_cost(scenario), family))
+        return self._candidates.setdefault(key, CandidateScript(scenario, compute_cost(scenario), family))
 
-    def _list_undecided_candidates(self) -> list[Candidate]:
+    def _list_undecided_candidates(self) -> list[CandidateScript]:
         """Return the candidates whose tests are undecided, the most promising first."""
         failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
         rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
@@ -205,7 +205,7 @@ class ScriptSearch:
                 break
             self._turn += 1
 
-        def compute_sort_key(one: Candidate) -> tuple[int, float]:
+        def compute_sort_key(one: CandidateScript) -> tuple[int, float]:
             if one.failures and 2 * one.failures >= one.runs and one.running < 2:
                 return -1, -self._compute_score(one)
             misses = self._misses[one.family] + 3 * (one.runs - 3 * one.failures)
@@ -213,13 +213,13 @@ class ScriptSearch:
 
         return sorted((one for one in undecided if one.running < 3), key=compute_sort_key)
 
-    def _is_undecided(self, candidate: Candidate, needed: float) -> bool:
+    def _is_undecided(self, candidate: CandidateScript, needed: float) -> bool:
         """Test the hypothesis that the candidate fails with probability `needed`, against a third of that."""
         passes = candidate.runs - candidate.failures
         log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
         return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
 
-    def _compute_needed_probability(self, candidate: Candidate) -> float | None:
+    def _compute_needed_probability(self, candidate: CandidateScript) -> float | None:
         """Return how often the candidate must fail to become the best, or None if it never can."""
         if self.best is None:
             return _PROBABILITY_MIN
@@ -229,15 +229,15 @@ class ScriptSearch:
             max(needed, _PROBABILITY_MIN) if needed_yield < _YIELD_MAX and needed < _PROBABILITY_MAX else None
         )
 
-    def _count_runs_per_replay(self, candidate: Candidate) -> float:
+    def _count_runs_per_replay(self, candidate: CandidateScript) -> float:
         spare = max(0.0, REPLAY_SECONDS - candidate.scenario.real_seconds)
         return max(1.0, 0.5 + spare / self.estimate_trial_seconds(candidate.scenario))  # whole runs only
 
-    def _estimate_failures_per_replay(self, candidate: Candidate) -> float:
+    def _estimate_failures_per_replay(self, candidate: CandidateScript) -> float:
         probability = min(candidate.failures / (candidate.runs + 1), _PROBABILITY_MAX)
         return min(-math.log(1 - probability) * self._count_runs_per_replay(candidate), _YIELD_MAX)
 
-    def _compute_score(self, candidate: Candidate) -> float:
+    def _compute_score(self, candidate: CandidateScript) -> float:
         return math.log(self._estimate_failures_per_replay(candidate)) - candidate.cost
 
 
@@ -245,7 +245,7 @@ def run_search(
     search: ScriptSearch,
     runner: TrialRunner,
     budget_seconds: float,
-    on_progress: Callable[[Sequence[Trial]], None] = lambda trials: None,
+    on_progress: Callable[[Sequence[TrialResult]], None] = lambda trials: None,
     trials_max: int | None = None,
 ) -> None:
     """Run trials until the search ends. Raises TrialsCannotRun.

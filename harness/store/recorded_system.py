@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.store import AdapterAndWorldPropertiesRecord
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -45,5 +45,5 @@ class RecordedReplicatedSystem(RecordedSystem):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         raise SetupError(f"{self.name} was rebuilt from a stored run, and has no replicas to read")

@@ -25,7 +25,7 @@ from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, Link, SetupError, Shape
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 Reads = Literal["consistent", "default", "stale"]
 
@@ -139,7 +139,7 @@ def get_unknown_bug_error(system: System, bug: str) -> str | None:
     and otherwise None."""
     accept_old_names(system, System)
     known = system.list_deliberate_bugs()
-    if bug in known:
+    if bug in known or getattr(system, "_new_bug_names", {}).get(bug) in known:
         return None
     if not known:
         return f"there are none to be put into {system.name}"
@@ -472,8 +472,8 @@ class Renamable(Reconfigurable, Protocol):
     at the node's next start.
     """
 
-    def rename(self, node: str) -> None:
-        """Give the node a new name."""
+    def assign_generated_name(self, node: str) -> None:
+        """Generate a name that the node has not had before, and assign it to the node."""
         ...
 
     def record_disk_swap(self, node: str, other: str) -> None:
@@ -523,7 +523,7 @@ class Replicated(Protocol, metaclass=KeepsOldNames):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         """Return all of the node's keys with their values and versions, read without consulting another node.
 
         Use version 0 if the system has no versions. Raises `Refused` or `Indeterminate`.

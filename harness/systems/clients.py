@@ -25,7 +25,7 @@ from splitbrain.harness.errors import Indeterminate as Indeterminate
 from splitbrain.harness.errors import Refused as Refused
 
 if TYPE_CHECKING:  # a client may run on a host that lacks the packages that `history` imports
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 
 NOT_SENT = "not sent"
@@ -90,7 +90,7 @@ class Watching(Protocol):
     query waits for a key's index to increase.
     """
 
-    async def watch(self, key: str, index: int, wait: float) -> Versioned:
+    async def watch(self, key: str, index: int, wait: float) -> VersionedValue:
         """Wait up to `wait` seconds for a write to the key with an index above `index`.
 
         Return the key's value and the index of its last write, whether or not it has changed. With an `index`
@@ -116,7 +116,7 @@ class Revisioned(Protocol):
         """
         ...
 
-    async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
+    async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, VersionedValue]]:
         """Return the store's current revision, and the keys under `prefix` at `revision` (None: the latest).
 
         A key's version is the revision of its last put. Raises `Refused` for a compacted or future revision.
@@ -168,7 +168,7 @@ class RangeOperations(Protocol):
 
     async def read_page(
         self, prefix: str, revision: int | None, limit: int
-    ) -> tuple[int, Mapping[str, Versioned], int]:
+    ) -> tuple[int, Mapping[str, VersionedValue], int]:
         """Read as `Revisioned.read_at` does, but only the first `limit` keys in sorted order.
 
         The third result is the number of keys under `prefix`, regardless of the limit.
@@ -253,7 +253,7 @@ class Transactional(Protocol):
     A key's version changes with every write to the key, and never repeats.
     """
 
-    async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+    async def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         """Return each key's value and version, from one snapshot. A missing key has None and version 0."""
         ...
 
@@ -489,7 +489,7 @@ class Discovering(Protocol):
         """Remove the instance from the client's node, if it is registered there."""
         ...
 
-    async def discover(self, service: str, index: int, wait: float) -> Versioned:
+    async def discover(self, service: str, index: int, wait: float) -> VersionedValue:
         """Return the service's healthy instances on all nodes, with an index: a number that grows with every
         change.
 

@@ -22,7 +22,7 @@ from urllib.parse import quote
 import msgspec
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
@@ -92,14 +92,14 @@ class ConsulKV(metaclass=KeepsOldNames):
             del self._read[next(iter(self._read))]
         return msgspec.json.decode(value)
 
-    async def watch(self, key: str, index: int, wait: float) -> Versioned:
+    async def watch(self, key: str, index: int, wait: float) -> VersionedValue:
         path = f"/v1/kv/{quote(key)}{self._query or '?'}"
         answer = await self._client.request("GET", path + _format_blocking_query(index, wait))
         shown = _parse_consul_index_header(answer)
         if answer.status == 404:
-            return Versioned(None, shown)
+            return VersionedValue(None, shown)
         (entry,) = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
-        return Versioned(_decode_value(entry), shown)
+        return VersionedValue(_decode_value(entry), shown)
 
     async def write(self, key: str, value: Any) -> None:
         if not await self._put_json(f"/v1/kv/{quote(key)}", value):
@@ -308,12 +308,12 @@ class ConsulKV(metaclass=KeepsOldNames):
         if answer.status != 404:  # a 404 means that it is not registered
             check_response(answer)
 
-    async def discover(self, service: str, index: int, wait: float) -> Versioned:
+    async def discover(self, service: str, index: int, wait: float) -> VersionedValue:
         path = f"/v1/health/service/{quote(service, safe='')}{self._query or '?'}&passing"
         answer = check_response(await self._client.request("GET", path + _format_blocking_query(index, wait)))
         found = msgspec.json.decode(answer.body)
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found]
-        return Versioned(names, _parse_consul_index_header(answer))
+        return VersionedValue(names, _parse_consul_index_header(answer))
 
     async def find_nearest_instances(self, service: str) -> tuple[str, list[str]]:
         path = f"/v1/query/{quote(service, safe='')}/execute"
@@ -349,14 +349,14 @@ class ConsulKV(metaclass=KeepsOldNames):
         entries = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
         return {entry["Key"]: _decode_value(entry) for entry in entries}
 
-    async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+    async def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         answer = await self._send_transaction(
             [{"Verb": "get-or-empty", "Key": key} for key in keys], self._query
         )
         results = msgspec.json.decode(check_response(answer).body)["Results"]
         entries = {entry["Key"]: entry for entry in (result["KV"] for result in results)}
         return {
-            key: Versioned(_decode_value(entry) if entry["ModifyIndex"] else None, entry["ModifyIndex"])
+            key: VersionedValue(_decode_value(entry) if entry["ModifyIndex"] else None, entry["ModifyIndex"])
             for key, entry in entries.items()
         }
 

@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_client import LOCK_SECONDS as LOCK_SECONDS
@@ -471,7 +471,7 @@ class Etcd(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         """Return the member's local copy of all keys, for comparison with the other members.
 
         The member's revision, lease IDs and store hash are added under the pseudo-keys `(revision)`,
@@ -493,7 +493,7 @@ class Etcd(System):
             with suppress(LeaseExpired):  # a 404: older gateways have no route to HashKV
                 hashed = await self._request_as_admin(cluster, node, "maintenance/hashkv", {})
                 state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
-        return keys | {name: Versioned(value, 0) for name, value in state.items()}
+        return keys | {name: VersionedValue(value, 0) for name, value in state.items()}
 
     def get_fault_duration_seconds(self, options: Options) -> float:
         return 6.0  # an election takes 1 to 2 s, and as long again each time that votes split

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_auth import EtcdPermissions
 from splitbrain.harness.systems.etcd_gateway import (
@@ -77,15 +77,17 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
     async def scan(self, prefix: str) -> dict[str, Any]:
         return await self._read_range(build_prefix_range(prefix))
 
-    async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+    async def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         ranges = [
             {"requestRange": {"key": encode_base64(key), "serializable": self._serializable}} for key in keys
         ]
         answer = await self._call("kv/txn", {"success": ranges})
-        found = dict.fromkeys(keys, Versioned(None, 0))
+        found = dict.fromkeys(keys, VersionedValue(None, 0))
         for response in answer["responses"]:
             for pair in response["response_range"].get("kvs", ()):
-                found[decode_base64(pair["key"])] = Versioned(_decode_value(pair), int(pair["mod_revision"]))
+                found[decode_base64(pair["key"])] = VersionedValue(
+                    _decode_value(pair), int(pair["mod_revision"])
+                )
         return found
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
@@ -124,7 +126,7 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
         ]
         return _parse_revision(answer), changed
 
-    async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
+    async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, VersionedValue]]:
         request = build_prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
         answer = await self._call("kv/range", request)
         return _parse_revision(answer), _parse_versioned_values(answer)
@@ -176,7 +178,7 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
 
     async def read_page(
         self, prefix: str, revision: int | None, limit: int
-    ) -> tuple[int, Mapping[str, Versioned], int]:
+    ) -> tuple[int, Mapping[str, VersionedValue], int]:
         options = {"revision": revision or 0, "limit": limit, "serializable": self._serializable}
         answer = await self._call("kv/range", build_prefix_range(prefix) | options)
         return _parse_revision(answer), _parse_versioned_values(answer), int(answer.get("count", 0))
@@ -235,7 +237,7 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
         if lease is not None:
             await self.revoke_lease(lease)
 
-    async def read_all_keys(self) -> dict[str, Versioned]:
+    async def read_all_keys(self) -> dict[str, VersionedValue]:
         """Return all keys with their versions. In etcd, the range from "\\0" to "\\0" selects all keys."""
         request = {
             "key": encode_base64("\0"),
@@ -258,9 +260,9 @@ def _parse_revision(response: Mapping[str, Any]) -> int:
     return int(response["header"].get("revision", 0))
 
 
-def _parse_versioned_values(response: Mapping[str, Any]) -> dict[str, Versioned]:
+def _parse_versioned_values(response: Mapping[str, Any]) -> dict[str, VersionedValue]:
     return {
-        decode_base64(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
+        decode_base64(pair["key"]): VersionedValue(_decode_value(pair), int(pair["mod_revision"]))
         for pair in response.get("kvs", ())
     }
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from splitbrain._compat.renamed import CLIENT_METHODS, accept_old_client_names
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 
 _SINGLE_KEY_METHODS = (
     "read",
@@ -91,7 +91,7 @@ class _KeyPrefixingMethods:
     async def scan(self, prefix: str) -> dict[str, Any]:
         return self._remove_prefix(await self._client.scan(self._prefix + prefix))
 
-    async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+    async def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         return self._remove_prefix(await self._client.read_all([self._prefix + key for key in keys]))
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:

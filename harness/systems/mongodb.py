@@ -17,7 +17,7 @@ from functools import partial
 from posixpath import dirname, join
 from typing import Any
 
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail, mongodb_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
@@ -261,13 +261,13 @@ class MongoDB(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         copy = {}
         for one in _list_replica_sets(options):
             if one.role != "configsvr":
                 for document in await _call_admin_method(cluster, node, one.port, "read_documents"):
                     version = document.get("writes", 0)
-                    copy[f"{one.name}/{document['_id']}"] = Versioned(document["value"], version)
+                    copy[f"{one.name}/{document['_id']}"] = VersionedValue(document["value"], version)
         return copy
 
     def get_max_recovery_seconds(self, options: Options) -> float:

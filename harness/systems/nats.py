@@ -19,7 +19,7 @@ from splitbrain.harness.systems.nats_client import connect
 from splitbrain.harness.worlds import Cluster, SetupError
 
 if TYPE_CHECKING:
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 _CREATION_SECONDS = 15.0
 _MOVE = "change of replicas"
@@ -196,7 +196,7 @@ class Nats(System):
     async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
         return (cluster, _MOVE) not in self._under_way and await NatsAdmin(
             cluster, options
-        ).can_lose_a_server()
+        ).can_tolerate_server_loss()
 
     async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         return await NatsAdmin(cluster, options).transfer_leadership_to(node)
@@ -208,12 +208,12 @@ class Nats(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         """Return a summary of the node's streams, for comparison with the other nodes.
 
         It maps each stream's name to its size (the value) and its last sequence number (the version).
         """
-        from splitbrain.harness.history import Versioned
+        from splitbrain.harness.history import VersionedValue
 
         sizes = await NatsAdmin(cluster, options).fetch_stream_sizes(node)
-        return {stream: Versioned(*size) for stream, size in sizes.items()}
+        return {stream: VersionedValue(*size) for stream, size in sizes.items()}

@@ -116,7 +116,7 @@ class NatsAdmin:
                 sizes[stream] = size, replica.state["last_seq"]
         return sizes
 
-    async def can_lose_a_server(self) -> bool:
+    async def can_tolerate_server_loss(self) -> bool:
         views = await self._fetch_replicas()
         streams = {stream for view in views.values() for stream in view}
         are_redundant = all(

@@ -15,7 +15,7 @@ from glob import glob
 from posixpath import dirname
 from typing import Any
 
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, postgres_search, postgres_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
@@ -180,9 +180,9 @@ class Postgres(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         rows = await run_query(cluster, node, "SELECT key, value FROM kv")
-        return {key: Versioned(value, 0) for key, value in rows}
+        return {key: VersionedValue(value, 0) for key, value in rows}
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         return 15.0  # the server replays its log from the last checkpoint

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
@@ -161,9 +161,9 @@ class PySyncObj(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         (values,) = await _call_node(cluster, node, "local", ["scan", "", None])
-        return {key: Versioned(value, 0) for key, value in values.items()}
+        return {key: VersionedValue(value, 0) for key, value in values.items()}
 
     def get_fault_duration_seconds(self, options: Options) -> float:
         return 5.0  # an election takes up to 1.4 s, and a new connection up to 5 s

@@ -170,7 +170,7 @@ def _call_and_wait(submit: Callable[[Callable[[Any, int], None]], None]) -> Any:
 
 
 def serve(node: Node) -> None:
-    class Handler(BaseHTTPRequestHandler):
+    class ApiRequestHandler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
         disable_nagle_algorithm = True
 
@@ -186,10 +186,10 @@ def serve(node: Node) -> None:
             except ConnectionError:  # the client timed out
                 self.close_connection = True
 
-    class Server(ThreadingHTTPServer):
+    class ApiServer(ThreadingHTTPServer):
         request_queue_size = 128
 
-    Server(("", HTTP_PORT), Handler).serve_forever()
+    ApiServer(("", HTTP_PORT), ApiRequestHandler).serve_forever()
 
 
 def rejoin_cluster(address: str, peers: list[str]) -> None:

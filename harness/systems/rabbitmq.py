@@ -31,7 +31,7 @@ from splitbrain.harness.systems.rabbitmq_settings import (
 from splitbrain.harness.worlds import Cluster, SetupError
 
 if TYPE_CHECKING:
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 """Debian's `rabbitmq-server` in PATH starts only the machine's own node."""
@@ -193,7 +193,11 @@ class RabbitMQ(System):
             await (
                 await self.open_key_value_client(cluster, options, node)
             ).close()  # a broker listens once it has booted
-            return "" if await _has_settled(cluster, options, node) else "not all nodes are in one cluster"
+            return (
+                ""
+                if await _has_node_finished_recovering(cluster, options, node)
+                else "not all nodes are in one cluster"
+            )
 
         await await_nodes(cluster, START_SECONDS, explain_not_ready, poll=0.3)
         version = await self.fetch_running_version(cluster, options)
@@ -223,7 +227,11 @@ class RabbitMQ(System):
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees all others, no partition is left, and each queue has a leader."""
-        if not all(await asyncio.gather(*(_has_settled(cluster, options, node) for node in options.nodes))):
+        if not all(
+            await asyncio.gather(
+                *(_has_node_finished_recovering(cluster, options, node) for node in options.nodes)
+            )
+        ):
             return False
         return await _evaluate_erlang(cluster, options.nodes[0], LEADERLESS) == "{ok, false}"
 
@@ -264,18 +272,18 @@ class RabbitMQ(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         """Return the number of messages in the node's replica of each quorum queue."""
-        from splitbrain.harness.history import Versioned
+        from splitbrain.harness.history import VersionedValue
 
         response = await _evaluate_erlang(cluster, node, _COPY, _OPERATION_SECONDS)
         if not response.startswith("{ok, ["):
             raise Refused(response[:200] or "no response")
         counts = re.findall(r"%2F_(\w+)', (\d+)", response)
-        return {queue: Versioned(f"{count} messages", 0) for queue, count in counts}
+        return {queue: VersionedValue(f"{count} messages", 0) for queue, count in counts}
 
 
-async def _has_settled(cluster: Cluster, options: Options, node: str) -> bool:
+async def _has_node_finished_recovering(cluster: Cluster, options: Options, node: str) -> bool:
     return await _evaluate_erlang(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
 
 

@@ -31,7 +31,7 @@ from splitbrain.harness.systems.settings import (
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 SENTINELS = "Redis documentation, High availability with Redis Sentinel"
 WAIT = "Redis documentation, WAIT"
@@ -172,11 +172,12 @@ class Redis(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
-        from splitbrain.harness.history import Versioned
+    ) -> Mapping[str, VersionedValue]:
+        from splitbrain.harness.history import VersionedValue
 
         return {
-            key: Versioned(one, 0) for key, one in (await redis_admin.read_keys(cluster, node, "*")).items()
+            key: VersionedValue(one, 0)
+            for key, one in (await redis_admin.read_keys(cluster, node, "*")).items()
         }
 
     # --- Maintainable

@@ -40,7 +40,7 @@ from splitbrain.harness.systems.redis_topology import (
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 with suppress(ImportError):  # `find_setup_problem` reports it
     import redis
@@ -180,14 +180,14 @@ class RedisCluster(Redis):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
+    ) -> Mapping[str, VersionedValue]:
         """Return the node's state, for comparison with the other nodes.
 
         The state consists of the slot owners that the node sees, and the workload's keys with their values.
         Those keys are all in one shard. For a node outside that shard, they are read from the shard's master
         according to that node.
         """
-        from splitbrain.harness.history import Versioned
+        from splitbrain.harness.history import VersionedValue
 
         view = await fetch_cluster_view(cluster, node)
         entries = self._migrations.describe_slot_owners(
@@ -199,7 +199,7 @@ class RedisCluster(Redis):
             if holder is None:
                 raise Refused(f"{node} does not know the address of the keys' master")
             entries |= await redis_admin.read_keys(cluster, holder, f"{TAG}*", in_cluster=True)
-        return {key: Versioned(value, 0) for key, value in entries.items()}
+        return {key: VersionedValue(value, 0) for key, value in entries.items()}
 
     # --- Maintainable
 

@@ -40,7 +40,7 @@ _MIGRATE_TIMEOUT_MS = 300
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class RedisClusterNode:
     """One node of a Redis Cluster, as described by a line of the reply to `CLUSTER NODES`."""
 
     id: str
@@ -63,12 +63,12 @@ class ClusterView:
         self.members = [_parse_member(line) for line in text.splitlines()]
         self.myself = next(member for member in self.members if "myself" in member.flags)
 
-    def find_slot_owner(self, slot: int) -> Member | None:
+    def find_slot_owner(self, slot: int) -> RedisClusterNode | None:
         return next((one for one in self.members if any(slot in slots for slots in one.slots)), None)
 
-    def list_slot_owners(self) -> list[Member | None]:
+    def list_slot_owners(self) -> list[RedisClusterNode | None]:
         """Return the owner of each slot."""
-        owners: list[Member | None] = [None] * SLOTS
+        owners: list[RedisClusterNode | None] = [None] * SLOTS
         for member in self.members:
             for slots in member.slots:
                 owners[slots.start : slots.stop] = [member] * len(slots)
@@ -95,7 +95,7 @@ async def fetch_views(
     return {node: view for node, view in zip(nodes, views, strict=True) if view is not None}
 
 
-def find_member_node_name(cluster: Cluster, member: Member | None) -> str | None:
+def find_member_node_name(cluster: Cluster, member: RedisClusterNode | None) -> str | None:
     """Return the name of the node at the member's address."""
     return next((node for node in cluster.nodes if member and cluster.address(node) == member.address), None)
 
@@ -240,8 +240,10 @@ def _generate_unused_hash_tags(used: set[int]) -> Iterator[tuple[int, int]]:
             yield tag, slot
 
 
-def _parse_member(line: str) -> Member:
+def _parse_member(line: str) -> RedisClusterNode:
     identity, address, flags, master, _, _, epoch, _, *ranges = line.split()
     bounds = [one.split("-") for one in ranges if one[0] != "["]  # brackets mark an open migration
     slots = [range(int(one[0]), int(one[-1]) + 1) for one in bounds]
-    return Member(identity, address.partition(":")[0], frozenset(flags.split(",")), master, int(epoch), slots)
+    return RedisClusterNode(
+        identity, address.partition(":")[0], frozenset(flags.split(",")), master, int(epoch), slots
+    )

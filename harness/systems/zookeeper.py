@@ -28,7 +28,7 @@ from splitbrain.harness.systems.zookeeper_search import SEARCH_SPACE
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 INTERNALS = "ZooKeeper documentation, Internals: Consistency Guarantees"
 RECIPES = "ZooKeeper documentation, Recipes and Solutions: Locks"
@@ -188,11 +188,11 @@ class ZooKeeper(System):
 
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
-    ) -> Mapping[str, Versioned]:
-        from splitbrain.harness.history import Versioned
+    ) -> Mapping[str, VersionedValue]:
+        from splitbrain.harness.history import VersionedValue
 
         async with _open_admin_client(cluster, node) as admin:
-            return {path: Versioned(*znode) for path, znode in (await admin.read_tree()).items()}
+            return {path: VersionedValue(*znode) for path, znode in (await admin.read_tree()).items()}
 
     # --- Maintainable
 

@@ -16,7 +16,7 @@ from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
-    from splitbrain.harness.history import Versioned
+    from splitbrain.harness.history import VersionedValue
 
 with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
     from kazoo.client import KazooClient
@@ -110,15 +110,15 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
 
     # --- Transactions. A key's version is that of its znode plus 1, because 0 means a missing key.
 
-    def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+    def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         """Return a consistent snapshot of the keys, with their values and versions.
 
         The keys are read one by one. A transaction then checks that none has changed. Raises Refused if one
         has.
         """
-        from splitbrain.harness.history import Versioned
+        from splitbrain.harness.history import VersionedValue
 
-        found = {key: Versioned(*self._read_versioned(key)) for key in keys}
+        found = {key: VersionedValue(*self._read_versioned(key)) for key in keys}
         if not self.write_all({}, {key: one.version for key, one in found.items()}):
             raise Refused("a key changed during the read")
         return found

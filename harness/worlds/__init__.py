@@ -415,7 +415,7 @@ class ClusterWithShell(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class AuditableCluster(Protocol):
+class FaultVerifyingCluster(Protocol):
     """A cluster that lets the harness verify that an injected fault took effect (`harness.run.audit`).
 
     It can send test datagrams over its links, and report whether a process is paused.
@@ -450,18 +450,20 @@ class SyscallFaultCluster(Protocol):
         ...
 
     async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
-        """Set the node's one fault, which fires at most once. If the node is down, it waits for the start.
+        """Arm a system call fault on the node. A node has one such fault, which fires at most once.
 
-        An exit that the fault causes is expected. A pause, or a request about the clock, ends a hold early.
-        Raises InjectionError if the call is not watched.
+        If the node is down, the fault is armed at its next start. An exit that the fault causes is not
+        reported as a crash. Pausing the node, or reading or setting its clock, releases a delayed call early.
+        Raises InjectionError if the cluster does not watch this system call.
         """
         ...
 
     async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
-        """End the node's latest fault and its hold. Return what it did, or None if it never fired.
+        """Disarm the node's system call fault, and release the call that it is delaying, if any.
 
-        The result has the `syscall`, the file's `path`, and the seconds `after` arming at which it fired.
-        Where they apply, it also has the seconds that the call was `held`, and `killed`.
+        Returns None if the fault never fired. Otherwise returns a report with the keys `syscall`, `path` (the
+        file) and `after` (seconds from arming to firing). The report also has `held` (seconds) if the call
+        was delayed, and `killed` if the fault killed the node.
         """
         ...
 
@@ -609,7 +611,7 @@ class ConfigurableWorld(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class HostDependentWorld(Protocol, metaclass=KeepsOldNames):
+class WorldWithHostSpecificCapabilities(Protocol, metaclass=KeepsOldNames):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def detect_extra_capabilities(self) -> frozenset[str]:
@@ -630,7 +632,7 @@ class HostDependentWorld(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class OnDemandFeatureWorld(Protocol):
+class WorldWithLazyFaultSetup(Protocol):
     """A world that sets up an expensive feature, such as disk faults, only if the run will use it.
 
     The harness sets `needed` before it opens a cluster.
@@ -669,7 +671,7 @@ class TrafficShapingWorld(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class AdoptingWorld(Protocol):
+class WorldWithExistingNodes(Protocol):
     """A world that can use existing nodes, on which the system is already running, instead of creating them.
 
     Its clusters then implement `ClusterOfExistingNodes`.
@@ -712,7 +714,7 @@ class World(Protocol, metaclass=KeepsOldNames):
 
 # The names of earlier releases.
 Limited = BaseCluster
-Varied = HostDependentWorld
+Varied = WorldWithHostSpecificCapabilities
 Delivering = PackageInstallingWorld
 Scarcity = ResourceLimits
 PLENTY = NO_LIMITS

@@ -1,7 +1,7 @@
 """The client operation on whose behalf code is running, for worlds that can see what an operation changed.
 
-The interpreter makes an `Attempt` current while a client performs an operation. A world attributes the
-client's requests to it, and is called back if the operation is recorded as `fail`.
+The interpreter makes an `OperationAttempt` current while a client performs an operation. A world attributes
+the client's requests to it, and is called back if the operation is recorded as `fail`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # history imports third-party packages, which a client's host
     from splitbrain.harness.history import Op
 
 
-class Attempt:
+class OperationAttempt:
     """One execution of a client operation.
 
     It holds the event that ended the operation (`ok`, `fail` or `info`) once there is one, and callbacks to
@@ -40,10 +40,10 @@ class Attempt:
                 callback()
 
 
-ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
+ATTEMPT: ContextVar[OperationAttempt | None] = ContextVar("attempt", default=None)
 
 
-def get_unfinished_attempt() -> Attempt | None:
+def get_unfinished_attempt() -> OperationAttempt | None:
     """Return the client operation on whose behalf the calling code runs.
 
     Return None if there is no such operation, or if it has already completed. The latter happens when a

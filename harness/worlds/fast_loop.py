@@ -13,16 +13,16 @@ from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 _Result = TypeVar("_Result")
 
 
 @runtime_checkable
-class FastCluster(Protocol):
+class ClusterWithAdjustableSpeed(Protocol):
     """A cluster whose clocks and timeouts can run faster. Its world must use `run`."""
 
-    async def set_speed(self, speed: Speed) -> None:
+    async def set_speed(self, speed: ClusterTimeScale) -> None:
         """Run all future processes and clients at `speed`, which is relative to this machine's clocks.
 
         Call it once, before any is started. Raises SetupError, which names what a node lacks.
@@ -30,18 +30,18 @@ class FastCluster(Protocol):
         ...
 
 
-class _FastSelector(selectors.DefaultSelector):
+class _AcceleratedSelector(selectors.DefaultSelector):
     factor = 1
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         return super().select(timeout and timeout / self.factor)
 
 
-class FastLoop(asyncio.SelectorEventLoop):
+class AcceleratedEventLoop(asyncio.SelectorEventLoop):
     """An event loop whose time passes `factor` times as fast as the machine's. The factor is 1 at first."""
 
     def __init__(self) -> None:
-        self._fast_selector = _FastSelector()
+        self._fast_selector = _AcceleratedSelector()
         self._real_anchor = self._own_anchor = 0.0
         super().__init__(self._fast_selector)
 
@@ -59,19 +59,20 @@ class FastLoop(asyncio.SelectorEventLoop):
 
 
 def run(main: Coroutine[Any, Any, _Result]) -> _Result:
-    """Run `main` on a new `FastLoop`, as `asyncio.run` does, and return its result."""
-    with asyncio.Runner(loop_factory=FastLoop) as runner:
+    """Run `main` on a new `AcceleratedEventLoop`, as `asyncio.run` does, and return its result."""
+    with asyncio.Runner(loop_factory=AcceleratedEventLoop) as runner:
         return runner.run(main)
 
 
 @contextmanager
 def speed_up_running_loop(factor: int) -> Iterator[None]:
-    """Speed the running loop up within the block. Unless `factor` is 1, it must be a `FastLoop`."""
+    """Speed the running loop up within the block. Unless `factor` is 1, it must be an
+    `AcceleratedEventLoop`."""
     if factor == 1:
         yield
         return
     loop = asyncio.get_running_loop()
-    assert isinstance(loop, FastLoop)
+    assert isinstance(loop, AcceleratedEventLoop)
     loop.set_factor(factor)
     try:
         yield
@@ -82,4 +83,4 @@ def speed_up_running_loop(factor: int) -> Iterator[None]:
 def convert_real_to_loop_seconds(real_seconds: float) -> float:
     """Return the seconds of the running loop's time that pass in `real_seconds`."""
     loop = asyncio.get_running_loop()
-    return real_seconds * loop.factor if isinstance(loop, FastLoop) else real_seconds
+    return real_seconds * loop.factor if isinstance(loop, AcceleratedEventLoop) else real_seconds

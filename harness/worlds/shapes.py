@@ -72,7 +72,7 @@ class Shape:
             raise ValueError(f"protocol is {' or '.join(PROTOCOLS)}, not {self.protocol!r}")
 
     @property
-    def is_gated(self) -> bool:
+    def is_held_or_trickling(self) -> bool:
         """Whether packets are held or trickle, which only splitbrain's own packet handling can do."""
         return self.held or self.trickle_ms > 0
 

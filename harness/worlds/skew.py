@@ -1,4 +1,4 @@
-"""`Skew` and `Speed`, which describe how a node's clocks differ from its host's."""
+"""`Skew` and `ClusterTimeScale`, which describe how a node's clocks differ from its host's."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ RIGHT = NO_SKEW  # the name of earlier releases
 
 
 @dataclass(frozen=True, slots=True)
-class Speed:
+class ClusterTimeScale:
     """The relation between a cluster's time and a host's.
 
     A monotonic clock reads `factor` times the host's. The wall clock reads `cluster_ns` when the host's reads
@@ -93,4 +93,4 @@ class Speed:
         return -(-duration // self.factor)
 
 
-NORMAL_SPEED = Speed()
+NORMAL_SPEED = ClusterTimeScale()

@@ -14,6 +14,7 @@ import re
 from functools import cache, partial
 from typing import Any
 
+from splitbrain._compat.moved import NEW_BUG_NAMES
 from splitbrain.impl.bugs import coordination, federation, gossip, raft, shell, state
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.program import AgentFactory
@@ -42,16 +43,23 @@ def list_bugs() -> dict[str, Any]:
     }
 
 
-def describe_bug(part: type) -> str:
-    """Return the description of the bug class `part`: the first paragraph of its docstring, without the
+def find_bug_class(name: str) -> Any | None:
+    """Return the class of the bug with this present or earlier name, or None if there is no such bug."""
+    return list_bugs().get(NEW_BUG_NAMES.get(name, name))
+
+
+def describe_bug(bug_class: type) -> str:
+    """Return the description of the bug class `bug_class`: the first paragraph of its docstring, without the
     prefix "Bug N."."""
-    words = " ".join((part.__doc__ or "").split("\n\n")[0].split())
+    words = " ".join((bug_class.__doc__ or "").split("\n\n")[0].split())
     return re.sub(r"^Bug [0-9]+\. ", "", words)
 
 
 def make_agent_factory(name: str) -> AgentFactory:
-    """Return a factory of agents that have the bug `name`."""
-    part = list_bugs()[name]
+    """Return a factory of agents that have the bug `name`. Raises KeyError if there is no such bug."""
+    part = find_bug_class(name)
+    if part is None:
+        raise KeyError(name)
     if issubclass(part, Agent):
         return partial(part)
     parameter = next(_PARTS[kind] for kind in _PARTS if issubclass(part, kind))

@@ -20,7 +20,7 @@ from splitbrain.impl.server.local import LocalState
 from splitbrain.impl.state import StateMachine, encode_command
 
 
-class KeepsNoLockDelay(StateMachine):
+class IgnoresLockDelay(StateMachine):
     """Bug 53. The lock-delay is not enforced."""
 
     def apply(self, index: int, data: bytes) -> Any:
@@ -54,7 +54,7 @@ class EndsSessionsByTheWallClock(Agent):
             self._leadership.clock = WallAsMonotonicClock(self._leadership.clock)
 
 
-class FreesNothing(StateMachine):
+class KeepsLocksOfDestroyedSession(StateMachine):
     """Bug 56. A destroyed session keeps its locks."""
 
     def apply(self, index: int, data: bytes) -> Any:
@@ -66,7 +66,7 @@ class FreesNothing(StateMachine):
         return super().apply(index, data)
 
 
-class ForgetsWhatIsGone(StateMachine):
+class LowersIndexOnLastDeregistration(StateMachine):
     """Bug 59. A service's query index decreases when its last instance is deregistered."""
 
     def apply(self, index: int, data: bytes) -> Any:
@@ -84,7 +84,7 @@ class _LocalStateWithoutRetry(LocalState):
             return True
 
 
-class NeverRepairs(Agent):
+class NeverRetriesCatalogSync(Agent):
     """An agent does not retry a failed catalog sync (breaks anti-entropy)."""
 
     def __init__(self, *parts: Any, **others: Any) -> None:
@@ -92,7 +92,7 @@ class NeverRepairs(Agent):
         self.local.__class__ = _LocalStateWithoutRetry
 
 
-class TakesTheDeadForAlive(Agent):
+class ListsFailedNodesAsHealthy(Agent):
     """Services of failed nodes are still listed as healthy (a stale view of health)."""
 
     def list_members(self) -> list[Member]:

@@ -14,7 +14,7 @@ from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.servers import ServerList
 
 
-class SendsAgainAcross(Agent):
+class ResendsCrossDatacenterRequests(Agent):
     """Requests to another datacenter, including writes, are resent after a second without an answer."""
 
     async def send_request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
@@ -27,7 +27,7 @@ class SendsAgainAcross(Agent):
         return await super().send_request(request, options)
 
 
-class AnswersForOthers(Agent):
+class AnswersForUnreachableDatacenter(Agent):
     """A server answers from its own data when the other datacenter does not respond."""
 
     async def send_request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
@@ -39,7 +39,7 @@ class AnswersForOthers(Agent):
             return await super().send_request(request, msgspec.structs.replace(options, datacenter=""))
 
 
-class AsksItself(Agent):
+class FailsOverToSameDatacenter(Agent):
     """Failover looks for a lost service in the datacenter that lost it."""
 
     async def start(self) -> None:
@@ -47,7 +47,7 @@ class AsksItself(Agent):
         self._router.list_other_datacenters = lambda: [self.config.datacenter]  # type: ignore[method-assign]
 
 
-class KeepsTheDeadInFront(Agent):
+class KeepsRoutingToDeadServer(Agent):
     """All requests for another datacenter go to the server that was asked first, even after it has died."""
 
     async def start(self) -> None:
@@ -71,7 +71,7 @@ class KeepsTheDeadInFront(Agent):
         self.wan.get_server_list = get_never_changing_server_list  # type: ignore[method-assign]
 
 
-class OvershootsItsPlace(Gossip):
+class OvercorrectsNetworkCoordinate(Gossip):
     """Each probe overcorrects an agent's network coordinate, by up to four times the error of the predicted
     round-trip time."""
 

@@ -32,7 +32,7 @@ class RefutesFromItsOwnIncarnation(Gossip):
         super()._refute_accusation(self._me.incarnation)
 
 
-class ForgetsLaterDeaths(Gossip):
+class IgnoresNewerDeadUpdates(Gossip):
     """Bug 64. A dead update for a member that is already dead is ignored, even if its incarnation is higher.
     An older alive update can then revive the member."""
 
@@ -42,7 +42,7 @@ class ForgetsLaterDeaths(Gossip):
             super()._handle_dead_update(update)
 
 
-class BelievesOldLife(Gossip):
+class AcceptsStaleAliveUpdates(Gossip):
     """Bug 65. A member accepts an alive update with an unchanged incarnation, so a stale update revives a
     suspect or dead member (breaks SWIM section 4.2)."""
 
@@ -50,14 +50,14 @@ class BelievesOldLife(Gossip):
         return update.incarnation >= node.incarnation
 
 
-class BuriesByHearsay(Gossip):
+class MarksDeadWithoutSuspicion(Gossip):
     """Bug 71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
 
     def _merge_dead_member_state(self, state: NodeState) -> None:
         self._handle_dead_update(Dead(state.incarnation, state.name, self.name))
 
 
-class TakesLeavingForFailing(Gossip):
+class MarksLeavingMemberAsFailed(Gossip):
     """Bug 73. A member that leaves is marked as failed."""
 
     def _handle_dead_update(self, update: Dead) -> None:
@@ -69,14 +69,14 @@ class TakesLeavingForFailing(Gossip):
         return intent.node == self.name and super()._handle_leave_intent(intent)
 
 
-class LetsNamesBeTaken(Gossip):
+class AllowsTakeoverOfLiveMemberName(Gossip):
     """Bug 77. A name can be claimed from a new address while its owner is alive."""
 
     def _can_reclaim_name(self, node: Node) -> bool:
         return True
 
 
-class NeverLetsNamesMove(Gossip):
+class RejectsNewAddressAfterLeave(Gossip):
     """Bug 77. A name cannot move to a new address after its owner has left."""
 
     def _can_reclaim_name(self, node: Node) -> bool:
@@ -104,7 +104,7 @@ class ProbesAtRandom(Gossip):
         )
 
 
-class TakesAnyAck(Gossip):
+class AcceptsAckOfAnyProbe(Gossip):
     """Bug 68. Any ack completes the current probe, even an ack for another probe."""
 
     def _receive_ack(self, ack: Ack) -> None:
@@ -112,14 +112,14 @@ class TakesAnyAck(Gossip):
         super()._receive_ack(Ack(sequence))
 
 
-class NeverDoubtsItself(Gossip):
+class NeverAdjustsHealthScore(Gossip):
     """Bug 69. No awareness score (Lifeguard): a slow member keeps accusing others at full speed."""
 
     def _adjust_health_score(self, delta: int) -> None:
         pass
 
 
-class RestartsSuspicions(Gossip):
+class RestartsSuspicionTimer(Gossip):
     """Bug 70. Each confirmation of a suspicion restarts its timer."""
 
     def _handle_suspect_update(self, update: Suspect) -> None:
@@ -138,14 +138,14 @@ class RestartsSuspicions(Gossip):
 # ---- Broadcasts
 
 
-class SaysThingsOnce(Gossip):
+class NeverRetransmitsBroadcasts(Gossip):
     """Bug 74. Each member sends a broadcast only once, regardless of cluster size."""
 
     def _compute_retransmit_limit(self) -> int:
         return 1
 
 
-class WritesCountsInOneByte(Gossip):
+class OverflowsPacketMessageCount(Gossip):
     """Bug 75. A packet can hold more than 255 messages, which overflows its one-byte count."""
 
     def _take_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:

@@ -116,14 +116,14 @@ class CountsVotesOfNonvoters(Raft):
             self._become_leader()
 
 
-class TimesOutAtOnce(Raft):
+class UsesFixedElectionTimeout(Raft):
     """Bug 12. The election timeout is not random."""
 
     def _randomize_timeout_ns(self, timeout_ns: int) -> int:
         return timeout_ns
 
 
-class CampaignsWithoutAsking(Raft):
+class SkipsPreVote(Raft):
     """Bug 13. No pre-vote: a server that hears no leader keeps starting new terms."""
 
     def _become_pre_candidate(self) -> None:
@@ -133,7 +133,7 @@ class CampaignsWithoutAsking(Raft):
 # ---- Replication and commit
 
 
-class SaysNothingWhenElected(Raft):
+class AppendsNoEntryWhenElected(Raft):
     """Bug 26. A new leader appends no entry of its own, so it does not know the commit index until a client
     writes."""
 
@@ -170,7 +170,7 @@ class AcknowledgesBeforeSync(Raft):
             super()._send_when_synced(message)
 
 
-class RefusesBeforeSync(Raft):
+class RejectsAppendBeforeSyncingTerm(Raft):
     """A follower sends its rejection of AppendEntries before it has saved the request's term to disk (breaks
     the leader lease of the Raft thesis, section 6.4.1)."""
 
@@ -181,7 +181,7 @@ class RefusesBeforeSync(Raft):
             super()._send_when_synced(message)
 
 
-class CountsItselfUnsynced(Raft):
+class CountsOwnUnsyncedEntries(Raft):
     """Bug 17. The leader counts itself toward the quorum for entries that are not yet on its disk."""
 
     def _get_own_match_index(self) -> int:
@@ -204,7 +204,7 @@ class IgnoresPreviousTerm(Raft):
         return message.previous_index <= self._log.last_index
 
 
-class MatchesOnSending(Raft):
+class AdvancesMatchIndexOnSend(Raft):
     """Bug 22. matchIndex advances when entries are sent, not when they are acknowledged."""
 
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
@@ -244,7 +244,7 @@ class LabelsSnapshotsWithCommit(Raft):
         self.applied_index = applied
 
 
-class CountsItselfOnceRemoved(Raft):
+class CountsRemovedLeaderInQuorum(Raft):
     """Bug 41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
 
     def _find_value_reached_by_quorum(self, own: int, others: list[int]) -> int:
@@ -261,7 +261,7 @@ class OmitsMembershipFromSnapshots(Raft):
 # ---- Membership and transfer
 
 
-class ChangesMembersAtOnce(Raft):
+class ChangesMembersBeforeOwnTermCommit(Raft):
     """Bug 37. A new leader accepts a membership change before it has committed an entry of its own term."""
 
     def _raise_unless_configuration_can_change(self) -> None:
@@ -276,7 +276,7 @@ class KeepsTruncatedConfiguration(Raft):
         self._log.truncate(first)
 
 
-class CountsContactOfNonvoters(Raft):
+class CountsNonvotersForLease(Raft):
     """Bug 42. Lease and check-quorum count replies from non-voters."""
 
     def is_lease_valid(self, now_ns: int) -> bool:
@@ -292,7 +292,7 @@ class CountsContactOfNonvoters(Raft):
         return answer
 
 
-class AcceptsWritesWhileHandingOver(Raft):
+class AcceptsWritesDuringLeaderTransfer(Raft):
     """Bug 43. Proposals are accepted while leadership is being transferred."""
 
     def _raise_unless_accepting_proposals(self) -> None:
@@ -303,7 +303,7 @@ class AcceptsWritesWhileHandingOver(Raft):
 # ---- Reads and leases
 
 
-class KeepsLeaseWhileHandingOver(Raft):
+class KeepsLeaseDuringLeaderTransfer(Raft):
     """Bug 50. A leader keeps serving lease reads during a leadership transfer. That is unsafe, because voters
     then elect the successor without waiting for the lease to expire."""
 

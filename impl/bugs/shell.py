@@ -60,7 +60,7 @@ class _WallClockDriver(Driver):
         super().__init__(core, storage, machine, WallAsMonotonicClock(clock), send)
 
 
-class GoesByTheWall(Agent):
+class RunsRaftOnWallClock(Agent):
     """Raft uses the wall clock instead of the monotonic clock. This is unsafe if a wall clock jumps, or runs
     at half the speed of another, which uses up the lease's safety margin. (Only the wall clock can be slowed
     on a real machine.)"""
@@ -71,14 +71,14 @@ class GoesByTheWall(Agent):
         super().__init__(config, ports, raft=self.core, driver=_WallClockDriver, **parts)
 
 
-class LeasesWithoutMarginByTheWall(GoesByTheWall):
+class LeasesWithoutMarginOnWallClock(RunsRaftOnWallClock):
     """Bug 48. Raft uses the wall clock, and the lease has no safety margin for a leader whose clock is
     slow."""
 
     core = LeasesWithoutMargin
 
 
-class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
+class ReadsWithoutQuorumRoundOnWallClock(RunsRaftOnWallClock):
     """Bug 44. Raft uses the wall clock, and the leader confirms a read without hearing from a quorum."""
 
     core = ReadsWithoutQuorumRound
@@ -87,7 +87,7 @@ class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
 # ---- The state machine
 
 
-class ChecksWhenProposed(Driver):
+class ChecksCasWhenProposed(Driver):
     """Bug 52. A compare-and-set is checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
@@ -100,7 +100,7 @@ class ChecksWhenProposed(Driver):
         return await super().propose(command)
 
 
-class AppliesByChance(StateMachine):
+class AppliesNondeterministically(StateMachine):
     """Bug 62. A command's effect depends on when a server applies it."""
 
     def apply(self, index: int, data: bytes) -> Any:
@@ -112,7 +112,7 @@ class AppliesByChance(StateMachine):
         return super().apply(index, data)
 
 
-class ForgetsSessions(StateMachine):
+class OmitsSessionsFromSnapshots(StateMachine):
     """Bug 33. A snapshot omits sessions and locks."""
 
     def capture_view(self) -> StateView:
@@ -164,7 +164,7 @@ class AppliesTransactionsInPart(StateMachine):
         self.store = _StoreWithoutRollback(schemas)
 
 
-class ReadsTransactionsAnywhere(Agent):
+class ServesStaleReadOnlyTransactions(Agent):
     """Bug 51. Any server answers read-only transactions from its local state."""
 
     async def send_request(self, request: Request[Any], options: RequestOptions = DEFAULT) -> Reply[Any]:
@@ -198,7 +198,7 @@ class _DelayedWatchRegistry(WatchRegistry):
         return _DelayedWatch(partial(super().watch_key, key, wake))
 
 
-class WatchesTooLate(StateMachine):
+class RegistersWatchAfterRead(StateMachine):
     """Bug 57. A blocking query reads before it registers its watch, so it misses a change in between."""
 
     def __init__(self, schemas: Any, commands: Any) -> None:
@@ -293,7 +293,7 @@ class NeverSyncs(_AgentWithFaultyDisk):
     disk = _UnsyncedDisk
 
 
-class BelievesItsDisk(_AgentWithFaultyDisk):
+class IgnoresLogChecksums(_AgentWithFaultyDisk):
     """Bug 79. Records have no checksum."""
 
     disk = _ChecksumIgnoringDisk
@@ -305,7 +305,7 @@ class RenamesBeforeSyncing(_AgentWithFaultyDisk):
     disk = _NonAtomicReplaceDisk
 
 
-class ForgetsFolders(Agent):
+class SkipsDirectorySync(Agent):
     """Bug 81. A directory is not synced after a rename. (Renames are normally rare. To expose the bug, every
     write to the log starts a new segment file, which takes a rename.)"""
 
@@ -319,7 +319,7 @@ class ForgetsFolders(Agent):
         super().__init__(config, ports, **parts)
 
 
-class CallsFullDisksSuccess(_AgentWithFaultyDisk):
+class IgnoresDiskFullErrors(_AgentWithFaultyDisk):
     """Bug 85. A write to a full disk is reported as successful."""
 
     disk = _ErrorHidingDisk

@@ -14,7 +14,7 @@ from splitbrain.impl.features.kv import PAIRS, CompareAndSet, Set
 from splitbrain.impl.state import StateMachine
 
 
-class RestoresIntoOldState(StateMachine):
+class MergesSnapshotIntoOldState(StateMachine):
     """Bug 34. A snapshot is merged into the existing state, so deleted keys return."""
 
     def restore_in_steps(self, data: bytes) -> Iterator[None]:
@@ -24,7 +24,7 @@ class RestoresIntoOldState(StateMachine):
         pairs.replace_all(before | {pair.key: pair for pair in pairs}, pairs.index)
 
 
-class CountsWritesByKey(StateMachine):
+class CountsModifyIndexPerKey(StateMachine):
     """Bug 60. ModifyIndex counts the writes to its key, so it restarts after a delete."""
 
     def apply(self, index: int, data: bytes) -> Any:

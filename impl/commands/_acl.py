@@ -60,18 +60,18 @@ def expand_id_prefix(client: Client, kind: str, part: str) -> str:
     return str(found[0])
 
 
-def resolve_id(client: Client, kind: str, given: Arguments) -> str:
+def resolve_id(client: Client, kind: str, arguments: Arguments) -> str:
     """Return the id of the policy or role that `-id` or `-name` selects. Raises CommandFailed if there is
     none."""
-    if not (given["id"] or given["name"]):
+    if not (arguments["id"] or arguments["name"]):
         raise CommandFailed("Must specify either the -id or -name parameters")
 
     def look_up_id() -> str:
-        if given["id"]:
-            return expand_id_prefix(client, kind, given["id"])
-        found = client.get_json_or_none(f"/v1/acl/{kind}/name/{given['name']}")
+        if arguments["id"]:
+            return expand_id_prefix(client, kind, arguments["id"])
+        found = client.get_json_or_none(f"/v1/acl/{kind}/name/{arguments['name']}")
         if found is None:
-            raise CommandFailed(f"No such {kind} with name {given['name']}")
+            raise CommandFailed(f"No such {kind} with name {arguments['name']}")
         return str(found["ID"])
 
     return call_with_error_prefix(f"Error determining {kind} ID", look_up_id)
@@ -80,10 +80,10 @@ def resolve_id(client: Client, kind: str, given: Arguments) -> str:
 def make_delete_command(kind: str) -> Callable[[Arguments], None]:
     """Return the implementation of `acl KIND delete`."""
 
-    def run_delete(given: Arguments) -> None:
-        given.require_positional_arguments(0)
-        client = Client(given)
-        id_ = resolve_id(client, kind, given)
+    def run_delete(arguments: Arguments) -> None:
+        arguments.require_positional_arguments(0)
+        client = Client(arguments)
+        id_ = resolve_id(client, kind, arguments)
         call_with_error_prefix(
             f'Error deleting {kind} "{id_}"', lambda: client.request_json("DELETE", f"/v1/acl/{kind}/{id_}")
         )
@@ -111,15 +111,15 @@ def read_text_argument(source: str) -> str:
 
 
 def parse_policy_or_role_flags(
-    client: Client, kind: str, given: Arguments, prefix: str = ""
+    client: Client, kind: str, arguments: Arguments, prefix: str = ""
 ) -> list[AclObject]:
     """Return the policies or roles that the command line names, each as `{"ID": ...}` or `{"Name": ...}`.
 
     `kind` is "policy" or "role". The flags read are `-<prefix><kind>-id` and `-<prefix><kind>-name`, such as
     `-append-policy-id`. Raises CommandFailed for an unknown id.
     """
-    links = [{"Name": name} for name in given[f"{prefix}{kind}-name"]]
-    for part in given[f"{prefix}{kind}-id"]:
+    links = [{"Name": name} for name in arguments[f"{prefix}{kind}-name"]]
+    for part in arguments[f"{prefix}{kind}-id"]:
         try:
             links.append({"ID": expand_id_prefix(client, kind, part)})
         except CommandFailed as error:
@@ -173,12 +173,12 @@ def define_identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
 # --- Output
 
 
-def print_acl_object(given: Arguments, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
+def print_acl_object(arguments: Arguments, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
     """Print `value` as JSON or, by default, as the lines that `pretty` yields."""
-    if given.is_json_format():
+    if arguments.is_json_format():
         print_line(json.dumps(value, indent=4, ensure_ascii=False))
     else:
-        print_line("\n".join(pretty(value, given["meta"] if "meta" in given.flags else False)))
+        print_line("\n".join(pretty(value, arguments["meta"] if "meta" in arguments.flags else False)))
 
 
 def format_hash_and_indexes(thing: Mapping[str, Any], width: int) -> Iterator[str]:

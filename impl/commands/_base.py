@@ -182,10 +182,10 @@ def read_data_argument(argument: str) -> bytes:
     return argument.encode(errors="surrogateescape")
 
 
-def parse_key_value_pairs(given: Sequence[str], flag: str) -> dict[str, str]:
+def parse_key_value_pairs(arguments: Sequence[str], flag: str) -> dict[str, str]:
     """Parse the `key=value` values of a repeatable flag into a dict. Raises InvalidUsage."""
     found = {}
-    for one in given:
+    for one in arguments:
         name, equals, value = one.partition("=")
         if not equals:
             raise InvalidUsage(f"-{flag}: {one!r} is not KEY=VALUE")

@@ -85,9 +85,9 @@ class AgentResponse:
 class Client:
     """An HTTP client for the agent that the flags and environment variables select."""
 
-    def __init__(self, given: Arguments) -> None:
+    def __init__(self, arguments: Arguments) -> None:
         """Configure the client. Raises CommandFailed if a file cannot be read or the address is invalid."""
-        flags = given.flags
+        flags = arguments.flags
 
         def read_flag_or_environment(flag: str, variable: str) -> str:
             return str(flags.get(flag) or os.environ.get(variable, ""))
@@ -105,7 +105,7 @@ class Client:
         self._prefix = slash + prefix.rstrip("/")
         self._query = {"dc": flags.get("datacenter"), "stale": "" if flags.get("stale") else None}
         self._headers = {"Connection": "close"}
-        if token := _read_acl_token(given):
+        if token := _read_acl_token(arguments):
             self._headers["X-Consul-Token"] = token
         if basic := os.environ.get("CONSUL_HTTP_AUTH"):
             basic = basic if ":" in basic else f"{basic}:"
@@ -208,7 +208,7 @@ class _Connection(http.client.HTTPConnection):
             self.sock = cast("socket.socket", self._tls.wrap_socket(self.sock, server_hostname=name))
 
 
-def _read_acl_token(given: Arguments) -> str:
+def _read_acl_token(arguments: Arguments) -> str:
     """Return the ACL token, or "" if none is set.
 
     The first source that has a token wins: `-token-file`, `-token`, CONSUL_HTTP_TOKEN_FILE,
@@ -216,7 +216,7 @@ def _read_acl_token(given: Arguments) -> str:
     """
     environment = os.environ
     for file, token in (
-        (given.flags.get("token-file"), given.flags.get("token")),
+        (arguments.flags.get("token-file"), arguments.flags.get("token")),
         (environment.get("CONSUL_HTTP_TOKEN_FILE"), environment.get("CONSUL_HTTP_TOKEN")),
     ):
         if file:

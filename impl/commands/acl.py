@@ -24,25 +24,25 @@ KINDS = {
 }
 
 
-def _bootstrap_acls(given: Arguments) -> None:
-    source = given.require_positional_arguments(0, 1)
+def _bootstrap_acls(arguments: Arguments) -> None:
+    source = arguments.require_positional_arguments(0, 1)
     body = None
     if source:
         secret = read_text_argument(source[0] if source[0] == "-" else f"@{source[0]}").strip()
         body = {"BootstrapSecret": secret}
-    client = Client(given)
+    client = Client(arguments)
     made = call_with_error_prefix(
         "Failed ACL bootstrapping", lambda: client.request_json("PUT", "/v1/acl/bootstrap", body)
     )
     del made["ID"]  # a duplicate of SecretID
-    print_acl_object(given, made, format_token)
+    print_acl_object(arguments, made, format_token)
 
 
-def _set_agent_token(given: Arguments) -> None:
-    kind, source = given.require_positional_arguments(2)
+def _set_agent_token(arguments: Arguments) -> None:
+    kind, source = arguments.require_positional_arguments(2)
     if kind not in KINDS:
         raise CommandFailed("Unknown token type")
-    client, token = Client(given), read_text_argument(source)
+    client, token = Client(arguments), read_text_argument(source)
     path = f"/v1/agent/token/{KINDS[kind]}"
     call_with_error_prefix(
         f'Failed to set ACL token "{kind}"', lambda: client.request_json("PUT", path, {"Token": token})

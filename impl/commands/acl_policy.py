@@ -14,58 +14,58 @@ from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Fl
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _format_policy(policy: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def _format_policy(policy: Mapping[str, Any], with_metadata: bool) -> Iterator[str]:
     yield f"ID:           {policy['ID']}"
     yield f"Name:         {policy['Name']}"
     yield f"Description:  {policy['Description']}"
     yield f"Datacenters:  {', '.join(policy.get('Datacenters') or ())}"
-    if meta:
+    if with_metadata:
         yield from acl.format_hash_and_indexes(policy, 14)
     yield "Rules:"
     yield policy["Rules"]
 
 
-def _format_policies(policies: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
+def _format_policies(policies: Sequence[Mapping[str, Any]], with_metadata: bool) -> Iterator[str]:
     for policy in policies:
         yield f"{policy['Name']}:"
         yield f"   ID:           {policy['ID']}"
         yield f"   Description:  {policy['Description']}"
         yield f"   Datacenters:  {', '.join(policy['Datacenters'] or ())}"
-        if meta:
+        if with_metadata:
             yield from (f"   {line}" for line in acl.format_hash_and_indexes(policy, 14))
     yield ""
 
 
-def _create_policy(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    if not given["name"]:
+def _create_policy(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    if not arguments["name"]:
         raise InvalidUsage("Missing require '-name' flag")
-    client = Client(given)
+    client = Client(arguments)
     policy = {
-        "Name": given["name"],
-        "Description": given["description"] or "",
-        "Datacenters": given["valid-datacenter"],
-        "Rules": read_text_argument(given["rules"] or ""),
+        "Name": arguments["name"],
+        "Description": arguments["description"] or "",
+        "Datacenters": arguments["valid-datacenter"],
+        "Rules": read_text_argument(arguments["rules"] or ""),
     }
     made = call_with_error_prefix(
         "Failed to create new policy", lambda: client.request_json("PUT", "/v1/acl/policy", policy)
     )
-    acl.print_acl_object(given, made, _format_policy)
+    acl.print_acl_object(arguments, made, _format_policy)
 
 
-def _update_policy(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
-    id_ = resolve_id(client, "policy", given)
+def _update_policy(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
+    id_ = resolve_id(client, "policy", arguments)
     path = f"/v1/acl/policy/{id_}"
     changes = {
-        "Name": given["name"] or None,
-        "Description": given["description"],
-        "Rules": None if given["rules"] is None else read_text_argument(given["rules"]),
-        "Datacenters": given["valid-datacenter"] or None,
+        "Name": arguments["name"] or None,
+        "Description": arguments["description"],
+        "Rules": None if arguments["rules"] is None else read_text_argument(arguments["rules"]),
+        "Datacenters": arguments["valid-datacenter"] or None,
     }
     policy = {name: value for name, value in changes.items() if value is not None}
-    if not given["no-merge"]:
+    if not arguments["no-merge"]:
         known = call_with_error_prefix(
             f'Error reading policy "{id_}"', lambda: client.request_json("GET", path)
         )
@@ -73,28 +73,30 @@ def _update_policy(given: Arguments) -> None:
     made = call_with_error_prefix(
         f'Error updating policy "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **policy})
     )
-    acl.print_acl_object(given, made, _format_policy)
+    acl.print_acl_object(arguments, made, _format_policy)
 
 
-def _read_policy(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
+def _read_policy(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
     which = (
-        resolve_id(client, "policy", given) if given["id"] or not given["name"] else f"name/{given['name']}"
+        resolve_id(client, "policy", arguments)
+        if arguments["id"] or not arguments["name"]
+        else f"name/{arguments['name']}"
     )
     policy = client.get_json_or_none(f"/v1/acl/policy/{which}")
     if policy is None:
         raise CommandFailed(f"Error policy not found: {which.removeprefix('name/')}")
-    acl.print_acl_object(given, policy, _format_policy)
+    acl.print_acl_object(arguments, policy, _format_policy)
 
 
-def _list_policies(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
+def _list_policies(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
     policies = call_with_error_prefix(
         "Failed to retrieve the policy list", lambda: client.request_json("GET", "/v1/acl/policies")
     )
-    acl.print_acl_object(given, policies, _format_policies)
+    acl.print_acl_object(arguments, policies, _format_policies)
 
 
 ID = Flag("id", "The policy's id, or a prefix of it.", value="id")

@@ -14,69 +14,69 @@ from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Fl
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _format_role(role: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def _format_role(role: Mapping[str, Any], with_metadata: bool) -> Iterator[str]:
     yield f"ID:           {role['ID']}"
     yield f"Name:         {role['Name']}"
     yield f"Description:  {role['Description']}"
-    if meta:
+    if with_metadata:
         yield from acl.format_hash_and_indexes(role, 14)
     yield from acl.format_links_and_identities(role)
     yield ""
 
 
-def _format_roles(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
+def _format_roles(roles: Sequence[Mapping[str, Any]], with_metadata: bool) -> Iterator[str]:
     for role in roles:
         yield f"{role['Name']}:"
         yield f"   ID:           {role['ID']}"
         yield f"   Description:  {role['Description']}"
-        if meta:
+        if with_metadata:
             yield from (f"   {line}" for line in acl.format_hash_and_indexes(role, 14))
         yield from (f"   {line}" for line in acl.format_links_and_identities(role))
     yield ""
 
 
-def _parse_policy_and_identity_flags(client: Client, given: Arguments) -> AclObject:
+def _parse_policy_and_identity_flags(client: Client, arguments: Arguments) -> AclObject:
     """Return the role's policies and identities from the flags, as JSON fields."""
     return {
-        "Policies": acl.parse_policy_or_role_flags(client, "policy", given),
-        "ServiceIdentities": acl.parse_service_identities(given["service-identity"]),
-        "NodeIdentities": acl.parse_node_identities(given["node-identity"]),
+        "Policies": acl.parse_policy_or_role_flags(client, "policy", arguments),
+        "ServiceIdentities": acl.parse_service_identities(arguments["service-identity"]),
+        "NodeIdentities": acl.parse_node_identities(arguments["node-identity"]),
     }
 
 
-def _create_role(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    if not given["name"]:
+def _create_role(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    if not arguments["name"]:
         raise InvalidUsage("Missing require '-name' flag")
-    client = Client(given)
-    has = _parse_policy_and_identity_flags(client, given)
+    client = Client(arguments)
+    has = _parse_policy_and_identity_flags(client, arguments)
     if not any(has.values()):
         flags = "-policy-name, -policy-id, -service-identity, or -node-identity"
         raise CommandFailed(f"Cannot create a role without specifying {flags} at least once")
-    role = {"Name": given["name"], "Description": given["description"], **has}
+    role = {"Name": arguments["name"], "Description": arguments["description"], **has}
     made = call_with_error_prefix(
         "Failed to create new role", lambda: client.request_json("PUT", "/v1/acl/role", role)
     )
-    acl.print_acl_object(given, made, _format_role)
+    acl.print_acl_object(arguments, made, _format_role)
 
 
-def _update_role(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    if not given["id"]:
+def _update_role(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    if not arguments["id"]:
         raise CommandFailed("Cannot update a role without specifying the -id parameter")
-    client = Client(given)
-    id_ = resolve_id(client, "role", given)
-    path, has = f"/v1/acl/role/{id_}", _parse_policy_and_identity_flags(client, given)
+    client = Client(arguments)
+    id_ = resolve_id(client, "role", arguments)
+    path, has = f"/v1/acl/role/{id_}", _parse_policy_and_identity_flags(client, arguments)
     known = client.get_json_or_none(path)
     if known is None:
         raise CommandFailed(f'Role not found with ID "{id_}"')
-    role = {"Name": given["name"], "Description": given["description"], **has}
-    if not given["no-merge"]:
+    role = {"Name": arguments["name"], "Description": arguments["description"], **has}
+    if not arguments["no-merge"]:
         replaced = {one["ServiceName"] for one in has["ServiceIdentities"]}
         services = [one for one in known.get("ServiceIdentities", ()) if one["ServiceName"] not in replaced]
         role = {
-            "Name": given["name"] or known["Name"],
-            "Description": given["description"] or known["Description"],
+            "Name": arguments["name"] or known["Name"],
+            "Description": arguments["description"] or known["Description"],
             "Policies": [*known.get("Policies", ()), *has["Policies"]],
             "ServiceIdentities": [*services, *has["ServiceIdentities"]],
             "NodeIdentities": [*known.get("NodeIdentities", ()), *has["NodeIdentities"]],
@@ -84,27 +84,31 @@ def _update_role(given: Arguments) -> None:
     made = call_with_error_prefix(
         f'Error updating role "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **role})
     )
-    acl.print_acl_object(given, made, _format_role)
+    acl.print_acl_object(arguments, made, _format_role)
 
 
-def _read_role(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
-    which = resolve_id(client, "role", given) if given["id"] or not given["name"] else f"name/{given['name']}"
+def _read_role(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
+    which = (
+        resolve_id(client, "role", arguments)
+        if arguments["id"] or not arguments["name"]
+        else f"name/{arguments['name']}"
+    )
     role = client.get_json_or_none(f"/v1/acl/role/{which}")
     if role is None:
         by, _, name = f"ID/{which}".removeprefix("ID/name/").rpartition("/")
         raise CommandFailed(f'Role not found with {by or "name"} "{name}"')
-    acl.print_acl_object(given, role, _format_role)
+    acl.print_acl_object(arguments, role, _format_role)
 
 
-def _list_roles(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
+def _list_roles(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
     roles = call_with_error_prefix(
         "Failed to retrieve the role list", lambda: client.request_json("GET", "/v1/acl/roles")
     )
-    acl.print_acl_object(given, roles, _format_roles)
+    acl.print_acl_object(arguments, roles, _format_roles)
 
 
 ID = Flag("id", "The role's id, or a prefix of it.", value="id")

@@ -15,7 +15,7 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.formats.durations import parse_duration
 
 
-def format_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def format_token(token: Mapping[str, Any], with_metadata: bool) -> Iterator[str]:
     yield f"AccessorID:       {token['AccessorID']}"
     yield f"SecretID:         {token['SecretID']}"
     yield f"Description:      {token['Description']}"
@@ -23,21 +23,21 @@ def format_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"Create Time:      {acl.format_time(token['CreateTime'])}"
     if token.get("ExpirationTime"):
         yield f"Expiration Time:  {acl.format_time(token['ExpirationTime'])}"
-    if meta:
+    if with_metadata:
         yield from acl.format_hash_and_indexes(token, 18)
     yield from acl.format_links_and_identities(token)
     yield ""
 
 
-def _format_tokens(tokens: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
+def _format_tokens(tokens: Sequence[Mapping[str, Any]], with_metadata: bool) -> Iterator[str]:
     for token in tokens:
-        yield from format_token(token, meta)
+        yield from format_token(token, with_metadata)
 
 
-def _resolve_accessor_id(client: Client, given: Arguments) -> str:
+def _resolve_accessor_id(client: Client, arguments: Arguments) -> str:
     """Return the full accessor id that `-accessor-id` selects. Raises CommandFailed if it is missing or
     ambiguous."""
-    part = given["accessor-id"] or given["id"]
+    part = arguments["accessor-id"] or arguments["id"]
     if not part:
         raise CommandFailed("Must specify the -accessor-id parameter")
     return call_with_error_prefix(
@@ -45,31 +45,31 @@ def _resolve_accessor_id(client: Client, given: Arguments) -> str:
     )
 
 
-def _create_token(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
+def _create_token(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
     token = {
-        "AccessorID": given["accessor"],
-        "SecretID": given["secret"],
-        "Description": given["description"],
-        "Local": given["local"],
-        "Policies": acl.parse_policy_or_role_flags(client, "policy", given),
-        "Roles": acl.parse_policy_or_role_flags(client, "role", given),
-        "ServiceIdentities": acl.parse_service_identities(given["service-identity"]),
-        "NodeIdentities": acl.parse_node_identities(given["node-identity"]),
+        "AccessorID": arguments["accessor"],
+        "SecretID": arguments["secret"],
+        "Description": arguments["description"],
+        "Local": arguments["local"],
+        "Policies": acl.parse_policy_or_role_flags(client, "policy", arguments),
+        "Roles": acl.parse_policy_or_role_flags(client, "role", arguments),
+        "ServiceIdentities": acl.parse_service_identities(arguments["service-identity"]),
+        "NodeIdentities": acl.parse_node_identities(arguments["node-identity"]),
     }
     if not any(token[name] for name in ("Policies", "Roles", "ServiceIdentities", "NodeIdentities")):
         flags = "-policy-name, -policy-id, -role-name, -role-id, -service-identity, or -node-identity"
         raise CommandFailed(f"Cannot create a token without specifying {flags} at least once")
-    if given["expires-ttl"]:
+    if arguments["expires-ttl"]:
         try:
-            token["ExpirationTTL"] = parse_duration(given["expires-ttl"])
+            token["ExpirationTTL"] = parse_duration(arguments["expires-ttl"])
         except ValueError as error:
             raise InvalidUsage(f"-expires-ttl: {error}") from None
     made = call_with_error_prefix(
         "Failed to create new token", lambda: client.request_json("PUT", "/v1/acl/token", token)
     )
-    acl.print_acl_object(given, made, format_token)
+    acl.print_acl_object(arguments, made, format_token)
 
 
 MERGES = {
@@ -81,50 +81,50 @@ MERGES = {
 """Older switches, and the flags that each turns into its `-append-` form."""
 
 
-def _convert_merge_flags_to_append_flags(given: Arguments) -> Arguments:
-    flags = dict(given.flags)
-    for name in (name for switch, names in MERGES.items() if given[switch] for name in names):
+def _convert_merge_flags_to_append_flags(arguments: Arguments) -> Arguments:
+    flags = dict(arguments.flags)
+    for name in (name for switch, names in MERGES.items() if arguments[switch] for name in names):
         flags[f"append-{name}"] += flags[name]
         flags[name] = ()
-    return Arguments(flags, given.words)
+    return Arguments(flags, arguments.words)
 
 
-def _update_token(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    given, client = _convert_merge_flags_to_append_flags(given), Client(given)
-    accessor = _resolve_accessor_id(client, given)
+def _update_token(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    arguments, client = _convert_merge_flags_to_append_flags(arguments), Client(arguments)
+    accessor = _resolve_accessor_id(client, arguments)
     path = f"/v1/acl/token/{accessor}"
     token: AclObject = call_with_error_prefix(
         "Error when retrieving current token", lambda: client.request_json("GET", path)
     )
-    if given["description"]:
-        token["Description"] = given["description"]
+    if arguments["description"]:
+        token["Description"] = arguments["description"]
     for kind, name in (("policy", "Policies"), ("role", "Roles")):
         new, more = (
-            acl.parse_policy_or_role_flags(client, kind, given),
-            acl.parse_policy_or_role_flags(client, kind, given, "append-"),
+            acl.parse_policy_or_role_flags(client, kind, arguments),
+            acl.parse_policy_or_role_flags(client, kind, arguments, "append-"),
         )
         _reject_mixed_replace_and_append_flags(kind, new, more)
         token[name] = new or [*(token.get(name) or []), *more]
     services, more_services = (
-        acl.parse_service_identities(given[f"{prefix}service-identity"]) for prefix in ("", "append-")
+        acl.parse_service_identities(arguments[f"{prefix}service-identity"]) for prefix in ("", "append-")
     )
     _reject_mixed_replace_and_append_flags("service-identity", services, more_services)
     replaced = {one["ServiceName"] for one in more_services}
     kept = [one for one in token.get("ServiceIdentities") or [] if one["ServiceName"] not in replaced]
     token["ServiceIdentities"] = (
-        [*kept, *more_services] if more_services or given["merge-service-identities"] else services
+        [*kept, *more_services] if more_services or arguments["merge-service-identities"] else services
     )
     nodes, more_nodes = (
-        acl.parse_node_identities(given[f"{prefix}node-identity"]) for prefix in ("", "append-")
+        acl.parse_node_identities(arguments[f"{prefix}node-identity"]) for prefix in ("", "append-")
     )
     _reject_mixed_replace_and_append_flags("node-identity", nodes, more_nodes)
-    appends = more_nodes or given["merge-node-identities"]
+    appends = more_nodes or arguments["merge-node-identities"]
     token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
     made = call_with_error_prefix(
         f"Failed to update token {accessor}", lambda: client.request_json("PUT", path, token)
     )
-    acl.print_acl_object(given, made, format_token)
+    acl.print_acl_object(arguments, made, format_token)
 
 
 def _reject_mixed_replace_and_append_flags(
@@ -136,19 +136,19 @@ def _reject_mixed_replace_and_append_flags(
         )
 
 
-def _clone_token(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
-    accessor = _resolve_accessor_id(client, given)
-    path, body = f"/v1/acl/token/{accessor}/clone", {"Description": given["description"]}
+def _clone_token(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
+    accessor = _resolve_accessor_id(client, arguments)
+    path, body = f"/v1/acl/token/{accessor}/clone", {"Description": arguments["description"]}
     made = call_with_error_prefix("Error cloning token", lambda: client.request_json("PUT", path, body))
-    acl.print_acl_object(given, made, format_token)
+    acl.print_acl_object(arguments, made, format_token)
 
 
-def _delete_token(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
-    accessor = _resolve_accessor_id(client, given)
+def _delete_token(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
+    accessor = _resolve_accessor_id(client, arguments)
     call_with_error_prefix(
         f'Error deleting token "{accessor}"',
         lambda: client.request_json("DELETE", f"/v1/acl/token/{accessor}"),
@@ -156,28 +156,28 @@ def _delete_token(given: Arguments) -> None:
     print_line(f'Token "{accessor}" deleted successfully')
 
 
-def _read_token(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
-    if given["self"]:
-        if given["expanded"]:
+def _read_token(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
+    if arguments["self"]:
+        if arguments["expanded"]:
             raise CommandFailed("Cannot use both -expanded and -self: use -expanded with -accessor-id")
         own = call_with_error_prefix(
             "Error reading token", lambda: client.request_json("GET", "/v1/acl/token/self")
         )
-        acl.print_acl_object(given, own, format_token)
+        acl.print_acl_object(arguments, own, format_token)
         return
-    accessor, expanded = _resolve_accessor_id(client, given), "true" if given["expanded"] else None
+    accessor, expanded = _resolve_accessor_id(client, arguments), "true" if arguments["expanded"] else None
     what = f'Error reading token "{accessor}"'
     token = call_with_error_prefix(
         what, lambda: client.request_json("GET", f"/v1/acl/token/{accessor}", expanded=expanded)
     )
-    acl.print_acl_object(given, token, _format_expanded_token if expanded else format_token)
+    acl.print_acl_object(arguments, token, _format_expanded_token if expanded else format_token)
 
 
-def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def _format_expanded_token(token: Mapping[str, Any], with_metadata: bool) -> Iterator[str]:
     """Yield the lines that describe a token, its roles, and the rules of all its effective policies."""
-    yield from format_token(token, meta)
+    yield from format_token(token, with_metadata)
     for role in token["ExpandedRoles"] or ():
         yield f"Role Name: {role['Name']}"
         yield from (f"  {line}" for line in acl.format_links_and_identities(role))
@@ -191,13 +191,13 @@ def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str
     yield f"Down Policy: {token['AgentACLDownPolicy']}"
 
 
-def _list_tokens(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
+def _list_tokens(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
     tokens = call_with_error_prefix(
         "Failed to retrieve the token list", lambda: client.request_json("GET", "/v1/acl/tokens")
     )
-    acl.print_acl_object(given, tokens, _format_tokens)
+    acl.print_acl_object(arguments, tokens, _format_tokens)
 
 
 WHICH = (

@@ -26,28 +26,29 @@ NO_SERVICES = "No services match the given query - try expanding your search."
 NODE_META = Flag("node-meta", "Only nodes with this metadata.", (), "key=value")
 
 
-def _make_node_meta_parameters(given: Arguments) -> list[str]:
+def _make_node_meta_parameters(arguments: Arguments) -> list[str]:
     return [
-        f"{name}:{value}" for name, value in parse_key_value_pairs(given["node-meta"], "node-meta").items()
+        f"{name}:{value}"
+        for name, value in parse_key_value_pairs(arguments["node-meta"], "node-meta").items()
     ]
 
 
-def _list_datacenters(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    for name in Client(given).request_json("GET", "/v1/catalog/datacenters"):
+def _list_datacenters(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    for name in Client(arguments).request_json("GET", "/v1/catalog/datacenters"):
         print_line(name)
 
 
-def _list_nodes(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    query = {"near": given["near"] or None, "node-meta": _make_node_meta_parameters(given)}
-    query["filter"] = read_data_argument(given["filter"]).decode() if given["filter"] else None
-    path = f"/v1/catalog/service/{given['service']}" if given["service"] else "/v1/catalog/nodes"
-    nodes = Client(given).request_json("GET", path, **query)
+def _list_nodes(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    query = {"near": arguments["near"] or None, "node-meta": _make_node_meta_parameters(arguments)}
+    query["filter"] = read_data_argument(arguments["filter"]).decode() if arguments["filter"] else None
+    path = f"/v1/catalog/service/{arguments['service']}" if arguments["service"] else "/v1/catalog/nodes"
+    nodes = Client(arguments).request_json("GET", path, **query)
     if not nodes:
         print_error(NOTHING)
         return
-    detailed = given["detailed"]
+    detailed = arguments["detailed"]
     columns = ("Node", "ID", "Address", "DC", *(("TaggedAddresses", "Meta") if detailed else ()))
     print_line(format_table([columns, *(_format_node_row(node, detailed) for node in nodes)]))
 
@@ -70,12 +71,14 @@ def _format_key_value_pairs(texts: Mapping[str, str] | None) -> str:
     return ", ".join(f"{name}={value}" for name, value in sorted((texts or {}).items()))
 
 
-def _list_services(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client, query = Client(given), {"node-meta": _make_node_meta_parameters(given)}
+def _list_services(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client, query = Client(arguments), {"node-meta": _make_node_meta_parameters(arguments)}
     services: dict[str, list[str]] = {}
-    if given["node"]:
-        found = client.request_json("GET", f"/v1/catalog/node/{given['node']}", **query) or {"Services": {}}
+    if arguments["node"]:
+        found = client.request_json("GET", f"/v1/catalog/node/{arguments['node']}", **query) or {
+            "Services": {}
+        }
         for one in found["Services"].values():
             services.setdefault(one["Service"], []).extend(one["Tags"] or ())
     else:
@@ -85,7 +88,7 @@ def _list_services(given: Arguments) -> None:
         return
     width = max(map(len, services)) + 6
     for name, tags in sorted(services.items()):
-        print_line(f"{name:<{width}}{','.join(sorted(tags))}".rstrip() if given["tags"] else name)
+        print_line(f"{name:<{width}}{','.join(sorted(tags))}".rstrip() if arguments["tags"] else name)
 
 
 COMMANDS = (

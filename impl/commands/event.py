@@ -13,20 +13,20 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 FILTERS = ("node", "service", "tag")
 
 
-def _fire_event(given: Arguments) -> None:
-    if not given["name"]:
+def _fire_event(arguments: Arguments) -> None:
+    if not arguments["name"]:
         raise InvalidUsage("Event name must be specified")
     for name in FILTERS:
         try:
-            re.compile(given[name])
+            re.compile(arguments[name])
         except re.error as error:
             raise InvalidUsage(f"Failed to compile {name} filter regexp: {error}") from None
-    if given["tag"] and not given["service"]:
+    if arguments["tag"] and not arguments["service"]:
         raise InvalidUsage("Cannot provide tag filter without service filter.")
-    payload = given.require_positional_arguments(0, 1)
+    payload = arguments.require_positional_arguments(0, 1)
     body = payload[0].encode(errors="surrogateescape") if payload else None
-    query = {name: given[name] for name in FILTERS if given[name]}
-    fired = Client(given).request_json("PUT", f"/v1/event/fire/{given['name']}", body, **query)
+    query = {name: arguments[name] for name in FILTERS if arguments[name]}
+    fired = Client(arguments).request_json("PUT", f"/v1/event/fire/{arguments['name']}", body, **query)
     print_line(f"Event ID: {fired['ID']}")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.impl.commands._base import Arguments, Command, CommandFailed
 
 
-def _refuse_exec(given: Arguments) -> None:
+def _refuse_exec(arguments: Arguments) -> None:
     raise CommandFailed(
         "Remote execution is always disabled (disable_remote_exec): access to one agent would give control "
         "of all machines."

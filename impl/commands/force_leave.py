@@ -9,11 +9,11 @@ from splitbrain.impl.commands._base import Arguments, Command, Flag, InvalidUsag
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _force_leave(given: Arguments) -> None:
-    if len(given.words) != 1:
+def _force_leave(arguments: Arguments) -> None:
+    if len(arguments.words) != 1:
         raise InvalidUsage("A single node name must be specified to force leave.")
-    query = {name: "1" for name in ("prune", "wan") if given[name]}
-    Client(given).request_json("PUT", f"/v1/agent/force-leave/{given.words[0]}", **query)
+    query = {name: "1" for name in ("prune", "wan") if arguments[name]}
+    Client(arguments).request_json("PUT", f"/v1/agent/force-leave/{arguments.words[0]}", **query)
 
 
 COMMANDS = (

@@ -17,13 +17,13 @@ from splitbrain.impl.commands._base import (
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client, ErrorResponse
 
 
-def _join_cluster(given: Arguments) -> None:
-    if not given.words:
+def _join_cluster(arguments: Arguments) -> None:
+    if not arguments.words:
         raise InvalidUsage("At least one address to join must be specified.")
-    client, joined = Client(given), 0
-    for address in given.words:
+    client, joined = Client(arguments), 0
+    for address in arguments.words:
         try:
-            client.request_json("PUT", f"/v1/agent/join/{address}", wan="1" if given["wan"] else None)
+            client.request_json("PUT", f"/v1/agent/join/{address}", wan="1" if arguments["wan"] else None)
             joined += 1
         except ErrorResponse as error:
             print_error(f"Error joining address '{address}': {error}")

@@ -11,8 +11,8 @@ from base64 import b64encode
 from splitbrain.impl.commands._base import Arguments, Command, print_line
 
 
-def _print_new_gossip_key(given: Arguments) -> None:
-    given.require_positional_arguments(0)
+def _print_new_gossip_key(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
     print_line(b64encode(secrets.token_bytes(32)).decode())
 
 

@@ -20,28 +20,28 @@ CHANGES = {
 }
 
 
-def _run_keyring_command(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    asked = [name for name in ("list", "list-primary", *CHANGES) if given[name]]
+def _run_keyring_command(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    asked = [name for name in ("list", "list-primary", *CHANGES) if arguments[name]]
     if not asked:
         raise InvalidUsage("expected one of -list, -list-primary, -install, -use and -remove")
     if len(asked) > 1:
         raise InvalidUsage("Only a single action is allowed")
     (action,) = asked
-    relay_factor = given["relay-factor"]
+    relay_factor = arguments["relay-factor"]
     if not 0 <= relay_factor <= RELAY_FACTOR_MAX:
         raise InvalidUsage("Error parsing relay factor: Relay factor must be in range: [0, 5]")
-    query = {"relay-factor": relay_factor or None, "local-only": "true" if given["local-only"] else None}
-    client = Client(given)
+    query = {"relay-factor": relay_factor or None, "local-only": "true" if arguments["local-only"] else None}
+    client = Client(arguments)
     try:
         if action in CHANGES:
-            if given["local-only"]:
+            if arguments["local-only"]:
                 raise InvalidUsage(
                     "Error validating local-only: local-only can only be set for list requests"
                 )
             method, doing = CHANGES[action]
             print_line(f"==> {doing}")
-            client.request_json(method, "/v1/operator/keyring", {"Key": given[action]}, **query)
+            client.request_json(method, "/v1/operator/keyring", {"Key": arguments[action]}, **query)
             return
         primary = action == "list-primary"
         print_line(f"==> Gathering installed {'primary ' if primary else ''}encryption keys...")

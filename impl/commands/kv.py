@@ -27,9 +27,9 @@ CAS = Flag("cas", "Only if the key has the given -modify-index.", False)
 MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key must not exist.", 0, "index")
 
 
-def _parse_key_argument(given: Arguments) -> str:
+def _parse_key_argument(arguments: Arguments) -> str:
     """Return the optional KEY argument, without a leading slash."""
-    words = given.require_positional_arguments(0, 1)
+    words = arguments.require_positional_arguments(0, 1)
     return words[0].removeprefix("/") if words else ""
 
 
@@ -40,32 +40,32 @@ def _fetch_from_kv_store(client: Client, key: str, **query: Any) -> Any:
         raise CommandFailed(f"Error querying Consul agent: {error}") from error
 
 
-def _run_kv_get(given: Arguments) -> None:
-    key = _parse_key_argument(given)
-    if not key and not (given["recurse"] or given["keys"]):
+def _run_kv_get(arguments: Arguments) -> None:
+    key = _parse_key_argument(arguments)
+    if not key and not (arguments["recurse"] or arguments["keys"]):
         raise CommandFailed("Error! Missing KEY argument")
-    client = Client(given)
-    if given["keys"] and not given["recurse"]:
-        for name in _fetch_from_kv_store(client, key, keys="", separator=given["separator"]) or ():
+    client = Client(arguments)
+    if arguments["keys"] and not arguments["recurse"]:
+        for name in _fetch_from_kv_store(client, key, keys="", separator=arguments["separator"]) or ():
             print_line(name)
         return
-    found = _fetch_from_kv_store(client, key, recurse="" if given["recurse"] else None)
-    if given["recurse"]:
-        shown = [_format_kv_pair(pair, given, named=True) for pair in found or ()]
+    found = _fetch_from_kv_store(client, key, recurse="" if arguments["recurse"] else None)
+    if arguments["recurse"]:
+        shown = [_format_kv_pair(pair, arguments, named=True) for pair in found or ()]
         if shown:
-            print_line((b"\n\n" if given["detailed"] else b"\n").join(shown))
+            print_line((b"\n\n" if arguments["detailed"] else b"\n").join(shown))
     elif not found:
         raise CommandFailed(f"Error! No key exists at: {key}")
     else:
-        print_line(_format_kv_pair(found[0], given, named=False))
+        print_line(_format_kv_pair(found[0], arguments, named=False))
 
 
-def _format_kv_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -> bytes:
-    only_key = given["keys"] and given["recurse"]
+def _format_kv_pair(pair: Mapping[str, Any], arguments: Arguments, *, named: bool) -> bytes:
+    only_key = arguments["keys"] and arguments["recurse"]
     encoded = (pair["Value"] or "").encode()
-    value = encoded if given["base64"] else base64.b64decode(encoded)
+    value = encoded if arguments["base64"] else base64.b64decode(encoded)
     key = pair["Key"].encode()
-    if not given["detailed"]:
+    if not arguments["detailed"]:
         return bytes(key if only_key else key + b":" + value if named else value)
     about = {name: pair[name] for name in ("CreateIndex", "Flags", "Key", "LockIndex", "ModifyIndex")}
     about["Session"] = pair.get("Session") or "-"
@@ -73,34 +73,34 @@ def _format_kv_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -
     return b"\n".join(lines if only_key else [*lines, f"{'Value':<17}".encode() + value])
 
 
-def _run_kv_put(given: Arguments) -> None:
-    if not given.words:
+def _run_kv_put(arguments: Arguments) -> None:
+    if not arguments.words:
         raise CommandFailed("Error! Missing KEY argument")
-    key, *data = given.require_positional_arguments(1, 2)
+    key, *data = arguments.require_positional_arguments(1, 2)
     if key.startswith("/"):
         raise CommandFailed(f"Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}")
     value = read_data_argument(data[0]) if data else b""
-    if given["base64"]:
+    if arguments["base64"]:
         try:
             value = base64.b64decode(value, validate=True)
         except ValueError as error:
             raise CommandFailed(f"Error! Cannot base 64 decode data: {error}") from error
-    session, acquires, releases = given["session"], given["acquire"], given["release"]
+    session, acquires, releases = arguments["session"], arguments["acquire"], arguments["release"]
     if (acquires or releases) and not session:
         raise CommandFailed("Error! Missing -session (required with -acquire and -release)")
-    query: dict[str, Any] = {"flags": given["flags"] or None}
+    query: dict[str, Any] = {"flags": arguments["flags"] or None}
     what, failure = "Data written to", "Did not write to"
-    if given["cas"]:
-        query["cas"] = given["modify-index"]
+    if arguments["cas"]:
+        query["cas"] = arguments["modify-index"]
         failure = f"Did not write to {key}: CAS failed"
-        if not given["modify-index"]:
+        if not arguments["modify-index"]:
             failure = f"Did not write to {key}: CAS performed with index=0 and key already exists."
     elif acquires:
         query["acquire"], what, failure = session, "Lock acquired on", "Did not acquire lock"
     elif releases:
         query["release"], what, failure = session, "Lock released on", "Did not release lock"
     try:
-        done = Client(given).request_json("PUT", f"/v1/kv/{key}", value, **query)
+        done = Client(arguments).request_json("PUT", f"/v1/kv/{key}", value, **query)
     except ErrorResponse as error:
         raise CommandFailed(f"Error! Failed writing data: {error}") from error
     if not done:
@@ -108,12 +108,12 @@ def _run_kv_put(given: Arguments) -> None:
     print_line(f"Success! {what}: {key}")
 
 
-def _run_kv_delete(given: Arguments) -> None:
+def _run_kv_delete(arguments: Arguments) -> None:
     key, cas, index, recurse = (
-        _parse_key_argument(given),
-        given["cas"],
-        given["modify-index"],
-        given["recurse"],
+        _parse_key_argument(arguments),
+        arguments["cas"],
+        arguments["modify-index"],
+        arguments["recurse"],
     )
     if not key and not recurse:
         raise CommandFailed("Error! Missing KEY argument")
@@ -127,7 +127,7 @@ def _run_kv_delete(given: Arguments) -> None:
         raise CommandFailed("Cannot specify both -cas and -recurse!")
     query = {"recurse": "" if recurse else None, "cas": index if cas else None}
     try:
-        done = Client(given).request_json("DELETE", f"/v1/kv/{key}", **query)
+        done = Client(arguments).request_json("DELETE", f"/v1/kv/{key}", **query)
     except ErrorResponse as error:
         raise CommandFailed(f"Error! Did not delete key {key}: {error}") from error
     if not done:
@@ -135,19 +135,19 @@ def _run_kv_delete(given: Arguments) -> None:
     print_line(f"Success! Deleted keys with prefix: {key}" if recurse else f"Success! Deleted key: {key}")
 
 
-def _run_kv_export(given: Arguments) -> None:
-    found = _fetch_from_kv_store(Client(given), _parse_key_argument(given), recurse="") or ()
+def _run_kv_export(arguments: Arguments) -> None:
+    found = _fetch_from_kv_store(Client(arguments), _parse_key_argument(arguments), recurse="") or ()
     entries = [{"key": pair["Key"], "flags": pair["Flags"], "value": pair["Value"] or ""} for pair in found]
     print_line(json.dumps(entries, indent="\t", ensure_ascii=False))
 
 
-def _run_kv_import(given: Arguments) -> None:
-    if not given.words:
+def _run_kv_import(arguments: Arguments) -> None:
+    if not arguments.words:
         raise InvalidUsage("Error! Missing DATA argument")
-    (argument,) = given.require_positional_arguments(1)
+    (argument,) = arguments.require_positional_arguments(1)
     if not argument:
         raise InvalidUsage("Error! Empty DATA argument")
-    client = Client(given)
+    client = Client(arguments)
     try:
         entries = [
             (one["key"], one.get("flags", 0), one.get("value", ""))
@@ -160,7 +160,9 @@ def _run_kv_import(given: Arguments) -> None:
             value = base64.b64decode(encoded, validate=True)
         except (binascii.Error, TypeError, ValueError) as error:
             raise CommandFailed(f"Error base 64 decoding value for key {key}: {error}") from error
-        name = posixpath.normpath(posixpath.join(given["prefix"], key.lstrip("/"))) + "/" * key.endswith("/")
+        name = posixpath.normpath(posixpath.join(arguments["prefix"], key.lstrip("/"))) + "/" * key.endswith(
+            "/"
+        )
         try:
             client.request_json("PUT", f"/v1/kv/{name}", value, flags=flags)
         except ErrorResponse as error:

@@ -9,9 +9,9 @@ from splitbrain.impl.commands._base import Arguments, Command, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _leave_cluster(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    Client(given).request_json("PUT", "/v1/agent/leave")
+def _leave_cluster(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    Client(arguments).request_json("PUT", "/v1/agent/leave")
     print_line("Graceful leave complete")
 
 

@@ -96,28 +96,28 @@ class Lock:
             )
 
 
-def _run_lock_command(given: Arguments) -> int:
-    if len(given.words) < 2:
+def _run_lock_command(arguments: Arguments) -> int:
+    if len(arguments.words) < 2:
         raise InvalidUsage("Key prefix and child command must be specified")
-    if given["n"] < 1:
+    if arguments["n"] < 1:
         raise InvalidUsage("-n: Lock holder limit must be positive")
-    timeout = given.get_duration_seconds("timeout") or given.get_duration_seconds("try")
+    timeout = arguments.get_duration_seconds("timeout") or arguments.get_duration_seconds("try")
     if timeout < 0:
         raise InvalidUsage("-timeout: Timeout must be positive")
-    prefix, *command = given.words
+    prefix, *command = arguments.words
     first = f"{prefix.strip('/')}/.lock"
-    keys = [first, *(f"{first}-{number}" for number in range(2, given["n"] + 1))]
-    name = given["name"] or f"Consul lock for '{' '.join(command)}' at '{prefix.lstrip('/')}'"
-    lock = Lock(Client(given), keys, name)
+    keys = [first, *(f"{first}-{number}" for number in range(2, arguments["n"] + 1))]
+    name = arguments["name"] or f"Consul lock for '{' '.join(command)}' at '{prefix.lstrip('/')}'"
+    lock = Lock(Client(arguments), keys, name)
     try:
         if not lock.acquire(timeout):
             raise CommandFailed(f"no lock on {prefix} after {timeout:g}s")
-        succeeded = _run_while_locked(command, lock, given["shell"], given["pass-stdin"])
+        succeeded = _run_while_locked(command, lock, arguments["shell"], arguments["pass-stdin"])
     finally:
         lock.release()
     if succeeded is None:
         return NOT_DONE
-    return COMMAND_FAILED if given["child-exit-code"] and not succeeded else DONE
+    return COMMAND_FAILED if arguments["child-exit-code"] and not succeeded else DONE
 
 
 def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdin: bool) -> bool | None:

@@ -27,21 +27,23 @@ STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 TYPES = {"consul": "server", "node": "client"}
 
 
-def _list_members(given: Arguments) -> int | None:
-    given.require_positional_arguments(0)
+def _list_members(arguments: Arguments) -> int | None:
+    arguments.require_positional_arguments(0)
     try:
-        status = re.compile(given["status"])
+        status = re.compile(arguments["status"])
     except re.error as error:
         raise InvalidUsage(f"-status: Failed to compile status regexp: {error}") from None
-    wan = given["wan"]
-    unfiltered = Client(given).request_json("GET", "/v1/agent/members", wan="1" if wan else None)
+    wan = arguments["wan"]
+    unfiltered = Client(arguments).request_json("GET", "/v1/agent/members", wan="1" if wan else None)
     if wan and not unfiltered:
         print_error("this agent is a client, and knows no other datacenters: ask a server")
     members = [member for member in unfiltered if status.search(STATUS[member["Status"]])]
     if not members:
         return NO_MATCH
     members.sort(key=lambda one: (one["Tags"].get("role") != "consul", one["Name"]))
-    print_line(_format_detailed_member_table(members) if given["detailed"] else _format_member_table(members))
+    print_line(
+        _format_detailed_member_table(members) if arguments["detailed"] else _format_member_table(members)
+    )
     return None
 
 

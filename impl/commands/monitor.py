@@ -11,12 +11,14 @@ from splitbrain.impl.commands._base import DONE, NOT_DONE, Arguments, Command, F
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _stream_agent_logs(given: Arguments) -> int:
-    given.require_positional_arguments(0)
-    as_json = "" if given["log-json"] else None
-    query = {"loglevel": given["log-level"], "logjson": as_json}
+def _stream_agent_logs(arguments: Arguments) -> int:
+    arguments.require_positional_arguments(0)
+    as_json = "" if arguments["log-json"] else None
+    query = {"loglevel": arguments["log-level"], "logjson": as_json}
     try:
-        with Client(given).send_and_stream_response("GET", "/v1/agent/monitor", timeout=None, **query) as log:
+        with Client(arguments).send_and_stream_response(
+            "GET", "/v1/agent/monitor", timeout=None, **query
+        ) as log:
             for line in log:
                 print_line(line.rstrip(b"\n"))
     except KeyboardInterrupt:

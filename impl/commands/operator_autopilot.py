@@ -46,20 +46,20 @@ SETTINGS = (
 )
 
 
-def _print_autopilot_config(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    for name, value in Client(given).request_json("GET", PATH).items():
+def _print_autopilot_config(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    for name, value in Client(arguments).request_json("GET", PATH).items():
         if not name.endswith("Index"):
             is_json = isinstance(value, bool) or name.endswith("Tag")
             print_line(f"{name} = {json.dumps(value) if is_json else value}")
 
 
-def _update_autopilot_config(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    client = Client(given)
+def _update_autopilot_config(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    client = Client(arguments)
     settings = client.request_json("GET", PATH)
     for flag, name, _, kind in SETTINGS:
-        text = given[flag]
+        text = arguments[flag]
         if text is None:
             continue
         try:
@@ -71,10 +71,10 @@ def _update_autopilot_config(given: Arguments) -> None:
     print_line("Configuration updated!")
 
 
-def _print_autopilot_state(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    as_json = given.is_json_format()
-    state = Client(given).request_json("GET", "/v1/operator/autopilot/state")
+def _print_autopilot_state(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    as_json = arguments.is_json_format()
+    state = Client(arguments).request_json("GET", "/v1/operator/autopilot/state")
     if as_json:
         print_line(json.dumps(state, indent=4))
         return

@@ -26,9 +26,9 @@ COLUMNS = (
 )
 
 
-def _list_peers(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    peers = Client(given).request_json("GET", "/v1/operator/raft/configuration")["Servers"]
+def _list_peers(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    peers = Client(arguments).request_json("GET", "/v1/operator/raft/configuration")["Servers"]
     latest = next((peer["LastIndex"] for peer in peers if peer["Leader"]), 0)
     print_line(format_table([COLUMNS, *(_format_peer_row(peer, latest) for peer in peers)]))
 
@@ -49,23 +49,23 @@ def _format_peer_row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
     )
 
 
-def _remove_peer(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    named = [(name, given[name]) for name in ("address", "id") if given[name]]
+def _remove_peer(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    named = [(name, arguments[name]) for name in ("address", "id") if arguments[name]]
     if not named:
         raise InvalidUsage("an address or id is required for the peer to remove")
     if len(named) > 1:
         raise InvalidUsage("cannot give both an address and id")
     ((name, value),) = named
-    Client(given).request_json("DELETE", "/v1/operator/raft/peer", **{name: value})
+    Client(arguments).request_json("DELETE", "/v1/operator/raft/peer", **{name: value})
     print_line(f'Removed peer with {name} "{value}"')
 
 
-def _transfer_leader(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    if not Client(given).request_json("PUT", "/v1/operator/raft/transfer-leader", id=given["id"] or None)[
-        "Success"
-    ]:
+def _transfer_leader(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    if not Client(arguments).request_json(
+        "PUT", "/v1/operator/raft/transfer-leader", id=arguments["id"] or None
+    )["Success"]:
         raise CommandFailed("Failed to transfer leadership: no server took over, so the leader is unchanged")
     print_line("Success")
 

@@ -11,16 +11,16 @@ from splitbrain.impl.commands._base import Arguments, Command, Flag, InvalidUsag
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _print_service_usage(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    everywhere = given["all-datacenters"]
-    if given["billable"] and given["connect"]:
+def _print_service_usage(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    everywhere = arguments["all-datacenters"]
+    if arguments["billable"] and arguments["connect"]:
         raise InvalidUsage("Cannot specify both -billable and -connect flags")
-    usage = Client(given).request_json("GET", "/v1/operator/usage", **({"global": ""} if everywhere else {}))[
-        "Usage"
-    ]
+    usage = Client(arguments).request_json(
+        "GET", "/v1/operator/usage", **({"global": ""} if everywhere else {})
+    )["Usage"]
     datacenters = sorted(usage.items())
-    if not given["connect"]:
+    if not arguments["connect"]:
         ordinary = {name: one["BillableServiceInstances"] for name, one in datacenters}
         print_line(f"Billable Service Instances Total: {sum(ordinary.values())}")
         for name, count in ordinary.items():
@@ -29,7 +29,7 @@ def _print_service_usage(given: Arguments) -> None:
         _print_usage_table(
             "Billable Services", ("Datacenter", "Services", "Service instances"), rows, everywhere
         )
-    if not given["billable"]:
+    if not arguments["billable"]:
         mesh = [
             (name, kind, str(count))
             for name, one in datacenters

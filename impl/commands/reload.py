@@ -9,9 +9,9 @@ from splitbrain.impl.commands._base import Arguments, Command, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _reload_agent(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    waiting = Client(given).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
+def _reload_agent(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    waiting = Client(arguments).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
     print_line("Configuration reload triggered")
     if waiting:
         print_line(f"Restart the agent to apply the changes to {', '.join(waiting)}")

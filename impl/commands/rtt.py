@@ -12,11 +12,11 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 from splitbrain.impl.gossip import Coordinate
 
 
-def _estimate_rtt(given: Arguments) -> None:
-    nodes, wan = list(given.words), given["wan"]
+def _estimate_rtt(arguments: Arguments) -> None:
+    nodes, wan = list(arguments.words), arguments["wan"]
     if not 1 <= len(nodes) <= 2:
         raise InvalidUsage("One or two node names must be specified")
-    client = Client(given)
+    client = Client(arguments)
     if len(nodes) == 1:
         own = client.request_json("GET", "/v1/agent/self")["Config"]
         nodes.append(f"{own['NodeName']}.{own['Datacenter']}" if wan else own["NodeName"])

@@ -37,13 +37,15 @@ def _read_service_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
     return services
 
 
-def _register_services(given: Arguments) -> None:
-    if not given.words and not given["name"]:
+def _register_services(arguments: Arguments) -> None:
+    if not arguments.words and not arguments["name"]:
         raise InvalidUsage("Service registration requires at least one argument or flags.")
-    if given.words and given["name"]:
+    if arguments.words and arguments["name"]:
         raise InvalidUsage("Service registration requires arguments or -id, not both.")
-    services = _read_service_files(given.words) if given.words else [_build_service_from_flags(given)]
-    client = Client(given)
+    services = (
+        _read_service_files(arguments.words) if arguments.words else [_build_service_from_flags(arguments)]
+    )
+    client = Client(arguments)
     for service in services:
         name = service.get("name") or service.get("Name")
         try:
@@ -53,34 +55,34 @@ def _register_services(given: Arguments) -> None:
         print_line(f"Registered service: {name}")
 
 
-def _build_service_from_flags(given: Arguments) -> Mapping[str, Any]:
+def _build_service_from_flags(arguments: Arguments) -> Mapping[str, Any]:
     addresses = {}
-    for name, address in parse_key_value_pairs(given["tagged-address"], "tagged-address").items():
+    for name, address in parse_key_value_pairs(arguments["tagged-address"], "tagged-address").items():
         host, colon, port = address.rpartition(":")
         if not colon or not port.isdecimal():
             raise InvalidUsage(f"Invalid Tagged Address: {address!r} is not ADDRESS:PORT")
         addresses[name] = {"Address": host.strip("[]"), "Port": int(port)}
     service = {
-        "Kind": given["kind"],
-        "ID": given["id"],
-        "Name": given["name"],
-        "Address": given["address"],
-        "Port": given["port"],
-        "SocketPath": given["socket"],
-        "Tags": list(given["tag"]),
-        "Meta": parse_key_value_pairs(given["meta"], "meta"),
+        "Kind": arguments["kind"],
+        "ID": arguments["id"],
+        "Name": arguments["name"],
+        "Address": arguments["address"],
+        "Port": arguments["port"],
+        "SocketPath": arguments["socket"],
+        "Tags": list(arguments["tag"]),
+        "Meta": parse_key_value_pairs(arguments["meta"], "meta"),
         "TaggedAddresses": addresses,
     }
     return {name: value for name, value in service.items() if value}
 
 
-def _deregister_services(given: Arguments) -> None:
-    if not given.words and not given["id"]:
+def _deregister_services(arguments: Arguments) -> None:
+    if not arguments.words and not arguments["id"]:
         raise InvalidUsage("Service deregistration requires at least one argument or -id.")
-    if given.words and given["id"]:
+    if arguments.words and arguments["id"]:
         raise InvalidUsage("Service deregistration requires arguments or -id, not both.")
-    services = _read_service_files(given.words) if given.words else [{"id": given["id"]}]
-    client = Client(given)
+    services = _read_service_files(arguments.words) if arguments.words else [{"id": arguments["id"]}]
+    client = Client(arguments)
     for service in services:
         id_ = service.get("id") or service.get("ID") or service.get("name") or service.get("Name")
         try:

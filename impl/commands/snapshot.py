@@ -30,16 +30,16 @@ RESTORE_SECONDS = 3600.0
 """The timeout for saving or restoring, which can take long for a large state."""
 
 
-def _parse_file_argument(given: Arguments) -> Path:
-    if not given.words:
+def _parse_file_argument(arguments: Arguments) -> Path:
+    if not arguments.words:
         raise InvalidUsage("Missing FILE argument")
-    return Path(given.require_positional_arguments(1)[0])
+    return Path(arguments.require_positional_arguments(1)[0])
 
 
-def _save_snapshot(given: Arguments) -> None:
+def _save_snapshot(arguments: Arguments) -> None:
     """Save a snapshot. An existing file is replaced only after the new one is synced and verified."""
-    file = _parse_file_argument(given)
-    answer = Client(given).send("GET", "/v1/snapshot", timeout=RESTORE_SECONDS)
+    file = _parse_file_argument(arguments)
+    answer = Client(arguments).send("GET", "/v1/snapshot", timeout=RESTORE_SECONDS)
     unverified = file.with_name(f"{file.name}.unverified")
     try:
         with open(os.open(unverified, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
@@ -57,12 +57,12 @@ def _save_snapshot(given: Arguments) -> None:
     print_line(f"Saved and verified snapshot to index {answer.index}")
 
 
-def _restore_snapshot(given: Arguments) -> None:
+def _restore_snapshot(arguments: Arguments) -> None:
     try:
-        archive = _parse_file_argument(given).read_bytes()
+        archive = _parse_file_argument(arguments).read_bytes()
     except OSError as error:
         raise CommandFailed(f"Error opening snapshot file: {error}") from error
-    Client(given).send("PUT", "/v1/snapshot", archive, timeout=RESTORE_SECONDS)
+    Client(arguments).send("PUT", "/v1/snapshot", archive, timeout=RESTORE_SECONDS)
     print_line("Restored snapshot")
 
 
@@ -87,23 +87,23 @@ class _SnapshotSummary:
     keys: dict[str, _SizeAndCount] = field(default_factory=dict)
 
 
-def _inspect_snapshot(given: Arguments) -> None:
-    as_json = given.is_json_format()
+def _inspect_snapshot(arguments: Arguments) -> None:
+    as_json = arguments.is_json_format()
     try:
-        meta, state = asyncio.run(unpack_archive(_parse_file_argument(given).read_bytes()))
+        meta, state = asyncio.run(unpack_archive(_parse_file_argument(arguments).read_bytes()))
     except OSError as error:
         raise CommandFailed(f"Error opening snapshot file: {error}") from error
     except BrokenArchive as error:
         raise CommandFailed(f"Error reading snapshot: {error}") from error
     content = _summarize_snapshot_state(
-        state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"]
+        state, arguments["kvdepth"] if arguments["kvdetails"] else 0, arguments["kvfilter"]
     )
     if as_json:
-        print_line(json.dumps(_summary_to_json(meta, content, given["kvdetails"]), indent=3))
+        print_line(json.dumps(_summary_to_json(meta, content, arguments["kvdetails"]), indent=3))
         return
     about = [(f" {name}", str(meta[name])) for name in ("ID", "Size", "Index", "Term", "Version")]
     parts = [format_table(about), _format_totals("Type", content.tables)]
-    if given["kvdetails"]:
+    if arguments["kvdetails"]:
         parts.append(_format_totals("Key Name", content.keys))
     print_line("\n\n".join(parts))
 

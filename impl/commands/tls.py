@@ -23,42 +23,46 @@ WARNING = """==> WARNING: Server Certificates grants authority to become a
     that are not server nodes. Store them as securely as CA keys."""
 
 
-def _create_ca_files(given: Arguments) -> None:
+def _create_ca_files(arguments: Arguments) -> None:
     from splitbrain.impl.tls.certificates import make_certificate_authority
 
-    given.require_positional_arguments(0)
-    domain = given["domain"]
-    _validate_days_flag(given)
-    if given["additional-name-constraint"] and not given["name-constraint"]:
+    arguments.require_positional_arguments(0)
+    domain = arguments["domain"]
+    _validate_days_flag(arguments)
+    if arguments["additional-name-constraint"] and not arguments["name-constraint"]:
         raise InvalidUsage("-additional-name-constraint requires -name-constraint")
-    allowed = [*given["additional-name-constraint"], domain, "localhost"] if given["name-constraint"] else []
+    allowed = (
+        [*arguments["additional-name-constraint"], domain, "localhost"]
+        if arguments["name-constraint"]
+        else []
+    )
     certificate, key = Path(f"{domain}-agent-ca.pem"), Path(f"{domain}-agent-ca-key.pem")
     for path in (certificate, key):
         if path.exists():
             raise CommandFailed(f"{path} already exists.")
-    made = make_certificate_authority(given["common-name"], given["days"], allowed)
+    made = make_certificate_authority(arguments["common-name"], arguments["days"], allowed)
     _write_new_file(certificate, made[0], 0o644)
     _write_new_file(key, made[1], 0o600)
 
 
-def _create_certificate_files(given: Arguments) -> None:
+def _create_certificate_files(arguments: Arguments) -> None:
     from splitbrain.impl.tls.certificates import InvalidCertificateAuthority, make_certificate
 
-    given.require_positional_arguments(0)
-    kinds = [kind for kind in ("server", "client", "cli") if given[kind]]
+    arguments.require_positional_arguments(0)
+    kinds = [kind for kind in ("server", "client", "cli") if arguments[kind]]
     if len(kinds) != 1:
         raise InvalidUsage("Please provide either -server, -client, or -cli")
     (kind,) = kinds
-    if given["node"] and kind != "server":
+    if arguments["node"] and kind != "server":
         raise InvalidUsage("-node requires -server")
-    _validate_days_flag(given)
-    datacenter, domain = given["dc"], given["domain"]
+    _validate_days_flag(arguments)
+    datacenter, domain = arguments["dc"], arguments["domain"]
     name = f"{kind}.{datacenter}.{domain}"
-    names = [*given["additional-dnsname"], name, "localhost"]
-    if given["node"]:
-        names.insert(0, f"{given['node']}.{name}")
-    addresses = [*given["additional-ipaddress"], *(["127.0.0.1"] if kind != "cli" else [])]
-    authority = [Path(given[flag].replace(DOMAIN, domain)) for flag in ("ca", "key")]
+    names = [*arguments["additional-dnsname"], name, "localhost"]
+    if arguments["node"]:
+        names.insert(0, f"{arguments['node']}.{name}")
+    addresses = [*arguments["additional-ipaddress"], *(["127.0.0.1"] if kind != "cli" else [])]
+    authority = [Path(arguments[flag].replace(DOMAIN, domain)) for flag in ("ca", "key")]
     try:
         files = authority[0].read_bytes(), authority[1].read_bytes()
     except OSError as error:
@@ -67,7 +71,7 @@ def _create_certificate_files(given: Arguments) -> None:
         print_line(WARNING)
     print_line(f"==> Using {authority[0]} and {authority[1]}")
     try:
-        made = make_certificate(files, name, given["days"], names, addresses, both_ways=kind != "cli")
+        made = make_certificate(files, name, arguments["days"], names, addresses, both_ways=kind != "cli")
     except InvalidCertificateAuthority as error:
         raise CommandFailed(f"{authority[0]}, {authority[1]}: {error}") from None
     except ValueError as error:
@@ -77,9 +81,9 @@ def _create_certificate_files(given: Arguments) -> None:
     _write_new_file(Path(f"{stem}-key.pem"), made[1], 0o600)
 
 
-def _validate_days_flag(given: Arguments) -> None:
-    if given["days"] < 1:
-        raise InvalidUsage(f"-days: {given['days']} is less than 1")
+def _validate_days_flag(arguments: Arguments) -> None:
+    if arguments["days"] < 1:
+        raise InvalidUsage(f"-days: {arguments['days']} is less than 1")
 
 
 def _find_unused_file_stem(prefix: str) -> str:

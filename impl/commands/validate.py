@@ -16,19 +16,19 @@ from splitbrain.impl.commands._base import (
 )
 
 
-def _validate_config_files(given: Arguments) -> None:
+def _validate_config_files(arguments: Arguments) -> None:
     from splitbrain.impl.config import BrokenConfig
     from splitbrain.impl.settings.flags import UsageError
     from splitbrain.impl.settings.load import load_agent_config
 
-    if not given.words:
+    if not arguments.words:
         raise InvalidUsage("Must specify at least one config file or directory")
-    form = [f"-config-format={given['config-format']}"] if given["config-format"] else []
+    form = [f"-config-format={arguments['config-format']}"] if arguments["config-format"] else []
     try:
-        warnings = load_agent_config([*form, *(f"-config-file={path}" for path in given.words)])[1]
+        warnings = load_agent_config([*form, *(f"-config-file={path}" for path in arguments.words)])[1]
     except (BrokenConfig, UsageError) as error:
         raise CommandFailed(f"Config validation failed: {error}") from error
-    if not given["quiet"]:
+    if not arguments["quiet"]:
         for warning in warnings:
             print_error(warning)
         print_line("Configuration is valid!")

@@ -8,9 +8,9 @@ from splitbrain.impl.commands._base import FORMAT, Arguments, Command, print_lin
 from splitbrain.impl.version import VERSION
 
 
-def _print_version(given: Arguments) -> None:
-    given.require_positional_arguments(0)
-    if given.is_json_format():  # HashiCorp's test fixture requests this format
+def _print_version(arguments: Arguments) -> None:
+    arguments.require_positional_arguments(0)
+    if arguments.is_json_format():  # HashiCorp's test fixture requests this format
         protocols = {"Default": 2, "Min": 2, "Max": 3}
         print_line(
             json.dumps({"Version": VERSION, "Revision": "", "Prerelease": "", "RPC": protocols}, indent=3)

@@ -26,13 +26,15 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, TRUE, Client, ErrorResp
 from splitbrain.impl.watches.plan import WAIT_SECONDS, RunningWatchState, WatchPlan
 
 
-def _run_watch_command(given: Arguments) -> int:
-    named = {name: given[name] for name in ("type", "key", "prefix", "service", "state", "name")}
+def _run_watch_command(arguments: Arguments) -> int:
+    named = {name: arguments[name] for name in ("type", "key", "prefix", "service", "state", "name")}
     try:
-        plan = WatchPlan(**named, tag=tuple(given["tag"]), passingonly=given["passingonly"].lower() in TRUE)
+        plan = WatchPlan(
+            **named, tag=tuple(arguments["tag"]), passingonly=arguments["passingonly"].lower() in TRUE
+        )
     except ValueError as error:
         raise InvalidUsage(str(error)) from None
-    client, cursor = Client(given), RunningWatchState(plan)
+    client, cursor = Client(arguments), RunningWatchState(plan)
     client.request_json("GET", "/v1/status/leader")  # fail at once if no agent is running
     try:
         while True:
@@ -44,10 +46,10 @@ def _run_watch_command(given: Arguments) -> int:
                 continue
             if not cursor.record_response(index, body):
                 continue
-            if not given.words:
+            if not arguments.words:
                 print_line(json.dumps(cursor.result, indent=4, ensure_ascii=False))
                 return DONE
-            if not _run_handler_command(given.words, given["shell"], cursor.result, index):
+            if not _run_handler_command(arguments.words, arguments["shell"], cursor.result, index):
                 return NOT_DONE
     except KeyboardInterrupt:
         return DONE

@@ -346,17 +346,17 @@ def _build_config(
     return config, read.keys_read
 
 
-def _read_choice(read: _SettingsReader, key: str, default: str, known: Iterable[str]) -> str:
-    text = read.get_text(key).lower() or default
+def _read_choice(reader: _SettingsReader, key: str, default: str, known: Iterable[str]) -> str:
+    text = reader.get_text(key).lower() or default
     if text not in known:
         raise BrokenConfig(f"{key}: {text!r} is none of {', '.join(known)}")
     return text
 
 
-def _read_log_level(read: _SettingsReader) -> str:
-    if read.get_text("log_level").lower() == "warning":
+def _read_log_level(reader: _SettingsReader) -> str:
+    if reader.get_text("log_level").lower() == "warning":
         return "warn"
-    return _read_choice(read, "log_level", "info", LOG_LEVELS)
+    return _read_choice(reader, "log_level", "info", LOG_LEVELS)
 
 
 def _choose_advertise_address(bind: str) -> str:
@@ -369,36 +369,36 @@ def _choose_advertise_address(bind: str) -> str:
     return bind
 
 
-def _read_acl_config(read: _SettingsReader) -> AclConfig:
+def _read_acl_config(reader: _SettingsReader) -> AclConfig:
     down = ("allow", "deny", "extend-cache", "async-cache")
     return AclConfig(
-        enabled=read.get_bool("acl.enabled"),
-        default_allows=_read_choice(read, "acl.default_policy", "allow", ("allow", "deny")) == "allow",
-        down_policy=cast(DownPolicy, _read_choice(read, "acl.down_policy", AclConfig.down_policy, down)),
-        token_ttl_ns=read.get_duration("acl.token_ttl", AclConfig.token_ttl_ns),
-        enable_key_list_policy=read.get_bool("acl.enable_key_list_policy"),
-        enable_token_persistence=read.get_bool("acl.enable_token_persistence"),
+        enabled=reader.get_bool("acl.enabled"),
+        default_allows=_read_choice(reader, "acl.default_policy", "allow", ("allow", "deny")) == "allow",
+        down_policy=cast(DownPolicy, _read_choice(reader, "acl.down_policy", AclConfig.down_policy, down)),
+        token_ttl_ns=reader.get_duration("acl.token_ttl", AclConfig.token_ttl_ns),
+        enable_key_list_policy=reader.get_bool("acl.enable_key_list_policy"),
+        enable_token_persistence=reader.get_bool("acl.enable_token_persistence"),
         tokens=AgentTokenSecrets(
-            **{one.name: read.get_text(f"acl.tokens.{one.name}") for one in fields(AgentTokenSecrets)}
+            **{one.name: reader.get_text(f"acl.tokens.{one.name}") for one in fields(AgentTokenSecrets)}
         ),
     )
 
 
-def _read_rate_limits(read: _SettingsReader) -> RateLimitConfig:
+def _read_rate_limits(reader: _SettingsReader) -> RateLimitConfig:
     return RateLimitConfig(
-        rpc_rate=read.get("limits.rpc_rate", -1),
-        rpc_max_burst=read.get_count("limits.rpc_max_burst", RateLimitConfig.rpc_max_burst, 0),
+        rpc_rate=reader.get("limits.rpc_rate", -1),
+        rpc_max_burst=reader.get_count("limits.rpc_max_burst", RateLimitConfig.rpc_max_burst, 0),
         mode=_read_choice(
-            read, "limits.request_limits.mode", "disabled", ("disabled", "permissive", "enforcing")
+            reader, "limits.request_limits.mode", "disabled", ("disabled", "permissive", "enforcing")
         ),
-        read_rate=read.get("limits.request_limits.read_rate", -1),
-        write_rate=read.get("limits.request_limits.write_rate", -1),
+        read_rate=reader.get("limits.request_limits.read_rate", -1),
+        write_rate=reader.get("limits.request_limits.write_rate", -1),
     )
 
 
-def _read_watches(read: _SettingsReader) -> tuple[Watch, ...]:
+def _read_watches(reader: _SettingsReader) -> tuple[Watch, ...]:
     watches = []
-    for number, given in enumerate(read.get_objects("watches"), 1):
+    for number, given in enumerate(reader.get_objects("watches"), 1):
         try:
             watches.append(parse_watch(given))
         except ValueError as error:
@@ -406,19 +406,19 @@ def _read_watches(read: _SettingsReader) -> tuple[Watch, ...]:
     return tuple(watches)
 
 
-def _read_datacenter(read: _SettingsReader) -> str:
-    name = read.get_text("datacenter", "dc1").lower()
+def _read_datacenter(reader: _SettingsReader) -> str:
+    name = reader.get_text("datacenter", "dc1").lower()
     if not re.fullmatch(r"[a-z0-9_-]{1,63}", name):  # it becomes a DNS label
         raise BrokenConfig(f"datacenter: {name!r} can have letters, digits, underscores and hyphens only")
     return name
 
 
-def _read_gossip_key(read: _SettingsReader) -> str:
+def _read_gossip_key(reader: _SettingsReader) -> str:
     """Return the gossip encryption key from the `encrypt` setting, in base64, or "" if there is none.
 
     Raises BrokenConfig if the key is invalid. The error message does not reveal the key.
     """
-    key = read.get_text("encrypt")
+    key = reader.get_text("encrypt")
     try:
         if not key or len(b64decode(key, validate=True)) in (16, 24, 32):
             return key
@@ -429,92 +429,92 @@ def _read_gossip_key(read: _SettingsReader) -> str:
     )
 
 
-def _read_tls_config(read: _SettingsReader) -> TlsConfig:
+def _read_tls_config(reader: _SettingsReader) -> TlsConfig:
     try:
-        return read_tls(read.get)
+        return read_tls(reader.get)
     except InvalidTlsConfig as error:
         raise BrokenConfig(str(error)) from None
 
 
-def _read_http_config(read: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
-    modes = read.get_text("unix_sockets.mode")
+def _read_http_config(reader: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
+    modes = reader.get_text("unix_sockets.mode")
     if not re.fullmatch("[0-7]*", modes):
         raise BrokenConfig(f"unix_sockets.mode: {modes!r} is not a mode like 0660")
-    for name, value in (headers := read.get_mapping("http_config.response_headers")).items():
+    for name, value in (headers := reader.get_mapping("http_config.response_headers")).items():
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name) or not value.isprintable():
             raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is not a valid header")
     try:
-        networks = read.get_text_list("http_config.allow_write_http_from")
+        networks = reader.get_text_list("http_config.allow_write_http_from")
         writers = tuple(str(ipaddress.ip_network(network, strict=False)) for network in networks)
     except ValueError as error:
         raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
-    longest_ns = read.get_duration("max_query_time", HttpConfig.wait_ns_max)
+    longest_ns = reader.get_duration("max_query_time", HttpConfig.wait_ns_max)
     if longest_ns > HttpConfig.wait_ns_max:
         raise BrokenConfig("max_query_time: no server waits longer than 10m")
     return HttpConfig(
-        addresses=read.get_listen_addresses("addresses.http", clients),
-        port=read.get_port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
-        https_addresses=read.get_listen_addresses("addresses.https", clients),
+        addresses=reader.get_listen_addresses("addresses.http", clients),
+        port=reader.get_port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
+        https_addresses=reader.get_listen_addresses("addresses.https", clients),
         socket_owner=(
-            _read_user_or_group_id(read, "unix_sockets.user"),
-            _read_user_or_group_id(read, "unix_sockets.group"),
+            _read_user_or_group_id(reader, "unix_sockets.user"),
+            _read_user_or_group_id(reader, "unix_sockets.group"),
         ),
         socket_mode=int(modes, 8) if modes else None,
         headers=headers,
-        blocked=read.get_text_list("http_config.block_endpoints"),
+        blocked=reader.get_text_list("http_config.block_endpoints"),
         writers=writers,
-        default_wait_ns=read.get_duration("default_query_time", HttpConfig.default_wait_ns),
+        default_wait_ns=reader.get_duration("default_query_time", HttpConfig.default_wait_ns),
         wait_ns_max=longest_ns,
     )
 
 
-def _read_user_or_group_id(read: _SettingsReader, key: str) -> int:
-    text = read.get_text(key)
+def _read_user_or_group_id(reader: _SettingsReader, key: str) -> int:
+    text = reader.get_text(key)
     if not re.fullmatch(r"\d{0,10}", text):
         raise BrokenConfig(f"{key}: {text!r} is not a numeric id")
     return int(text) if text else -1
 
 
-def _read_log_config(read: _SettingsReader) -> LogConfig:
-    syslog = read.get_bool("enable_syslog")
-    facility = _read_choice(read, "syslog_facility", "local0", SYSLOG_FACILITIES)
+def _read_log_config(reader: _SettingsReader) -> LogConfig:
+    syslog = reader.get_bool("enable_syslog")
+    facility = _read_choice(reader, "syslog_facility", "local0", SYSLOG_FACILITIES)
     return LogConfig(
-        as_json=read.get_bool("log_json"),
-        file=read.get_text("log_file"),
-        rotate_bytes=read.get_count("log_rotate_bytes", 0, 0),
-        rotate_ns=read.get_duration("log_rotate_duration", LogConfig.rotate_ns, pause=True),
-        files_max=read.get_count("log_rotate_max_files", 0, -1),
+        as_json=reader.get_bool("log_json"),
+        file=reader.get_text("log_file"),
+        rotate_bytes=reader.get_count("log_rotate_bytes", 0, 0),
+        rotate_ns=reader.get_duration("log_rotate_duration", LogConfig.rotate_ns, pause=True),
+        files_max=reader.get_count("log_rotate_max_files", 0, -1),
         syslog=facility if syslog else "",
     )
 
 
-def _read_dns_config(read: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
-    listening = read.get_listen_addresses("addresses.dns", clients)
+def _read_dns_config(reader: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
+    listening = reader.get_listen_addresses("addresses.dns", clients)
     if any(one.startswith(addresses.UNIX) for one in listening):
         raise BrokenConfig("addresses.dns: DNS cannot be on a unix socket")
     return DnsConfig(
         addresses=listening,
-        port=None if read.get("ports.dns", None) is None else read.get_port("ports.dns", -1) or -1,
-        domain=_read_domain(read, "domain", DnsConfig.domain),
-        alt_domain=_read_domain(read, "alt_domain", ""),
-        node_ttl=read.get_duration("dns_config.node_ttl", 0) // SECOND_NS,
+        port=None if reader.get("ports.dns", None) is None else reader.get_port("ports.dns", -1) or -1,
+        domain=_read_domain(reader, "domain", DnsConfig.domain),
+        alt_domain=_read_domain(reader, "alt_domain", ""),
+        node_ttl=reader.get_duration("dns_config.node_ttl", 0) // SECOND_NS,
         service_ttls={
             name: _parse_duration_setting(f"dns_config.service_ttl.{name}", text) // SECOND_NS
-            for name, text in read.get_mapping("dns_config.service_ttl").items()
+            for name, text in reader.get_mapping("dns_config.service_ttl").items()
         },
-        only_passing=read.get_bool("dns_config.only_passing"),
-        enable_truncate=read.get_bool("dns_config.enable_truncate"),
+        only_passing=reader.get_bool("dns_config.only_passing"),
+        enable_truncate=reader.get_bool("dns_config.enable_truncate"),
     )
 
 
-def _read_domain(read: _SettingsReader, key: str, default: str) -> str:
-    domain = read.get_text(key, default)
+def _read_domain(reader: _SettingsReader, key: str, default: str) -> str:
+    domain = reader.get_text(key, default)
     if domain and not re.fullmatch(r"[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63}){0,3}\.?", domain):
         raise BrokenConfig(f"{key}: {domain!r} is not a valid DNS name")
     return domain or default
 
 
-def _read_gossip_config(read: _SettingsReader, key: str, defaults: GossipConfig) -> GossipConfig:
+def _read_gossip_config(reader: _SettingsReader, key: str, defaults: GossipConfig) -> GossipConfig:
     """Read a gossip pool's settings from the configuration section `key`.
 
     The section has Consul's keys, and some additional keys that are named after memberlist and Serf options.
@@ -533,9 +533,9 @@ def _read_gossip_config(read: _SettingsReader, key: str, defaults: GossipConfig)
         "suspicion_mult": "suspicion_multiplier",
         "retransmit_mult": "retransmit_multiplier",
     }
-    changes = {own: read.get_count(f"{key}.{name}", getattr(defaults, own)) for name, own in counts.items()}
+    changes = {own: reader.get_count(f"{key}.{name}", getattr(defaults, own)) for name, own in counts.items()}
     for name, own in durations.items():
-        changes[own] = read.get_duration(f"{key}.{name}", getattr(defaults, own))
+        changes[own] = reader.get_duration(f"{key}.{name}", getattr(defaults, own))
         if changes[own] < 1:
             raise BrokenConfig(f"{key}.{name}: must be positive")
     return replace(defaults, **changes)

@@ -37,10 +37,10 @@ from splitbrain.harness.simulation.scenario import RunResult
 from splitbrain.harness.systems.keys import KeyPrefixClient
 from splitbrain.harness.systems.memory import Memory, MemoryKV
 from splitbrain.harness.test import Environment, get_online_checkers
-from splitbrain.harness.worlds import HostDependentWorld
+from splitbrain.harness.worlds import WorldWithHostSpecificCapabilities
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 from splitbrain.harness.worlds.real import client_proxy
-from splitbrain.harness.worlds.sim.disk import ProcessDisk
+from splitbrain.harness.worlds.sim.disk import ProcessDiskView
 from splitbrain.impl.simulation.gossip.pool import Pool
 from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 from splitbrain.workloads._atomic import OneShotAtomicClient, open_atomic_client
@@ -126,7 +126,9 @@ def test_a_duck_typed_class_satisfies_the_optional_protocols():
     assert isinstance(Operated(), Maintainable) and not isinstance(Operated(), Replicated)
     assert asyncio.run(Operated().perform_maintenance_operation(None, OPTIONS, "n1", "compact")) == "compact"
     assert issubclass(Replacing, Reconfigurable) and not issubclass(dict, Replicated)
-    assert isinstance(Host(), HostDependentWorld) and not isinstance(MemoryWorld(), HostDependentWorld)
+    assert isinstance(Host(), WorldWithHostSpecificCapabilities) and not isinstance(
+        MemoryWorld(), WorldWithHostSpecificCapabilities
+    )
 
 
 def test_a_model_may_override_the_old_name():
@@ -149,7 +151,7 @@ def test_a_gossip_pool_may_be_used_and_overridden_by_its_old_names():
 
 
 def test_a_simulated_program_may_list_its_files_by_the_old_name():
-    assert ProcessDisk(SimpleNamespace(list_file_names=lambda: ["log"]), None).names() == ["log"]
+    assert ProcessDiskView(SimpleNamespace(list_file_names=lambda: ["log"]), None).names() == ["log"]
 
 
 def test_a_duck_typed_online_checker_is_called():

@@ -73,12 +73,27 @@ def format_docstring(text):
         yield f"```text\n{textwrap.dedent(block)}\n```" if has_layout and not is_list else block
 
 
+def find_aliases(values):
+    """Return the real name of each class or function that `values` has under another name."""
+    return {
+        name: one.__name__
+        for name, one in values.items()
+        if (inspect.isclass(one) or inspect.isfunction(one)) and one.__name__ != name
+    }
+
+
+def format_aliases(aliases):
+    return f"Aliases: {', '.join(f'`{alias}` is `{name}`' for alias, name in aliases.items())}."
+
+
 def describe(name, value, level="##"):
     yield f"{level} {name}"
     if inspect.ismodule(value):
         yield from format_docstring(ast.get_docstring(parse(value.__name__)[1]))
+        aliases = find_aliases({member: getattr(value, member) for member in value.__all__})
+        yield format_aliases(aliases)
         for member in value.__all__:
-            if member not in splitbrain.__all__:
+            if member not in splitbrain.__all__ and member not in aliases:
                 yield from describe(f"{name}.{member}", getattr(value, member), "###")
         return
     lines, node, text = find_definition(name.rpartition(".")[2], value)
@@ -92,14 +107,12 @@ def describe(name, value, level="##"):
 
 def render():
     values = {name: getattr(splitbrain, name) for name in sorted(splitbrain.__all__, key=str.lower)}
-    aliases = {
-        name: one.__name__ for name, one in values.items() if inspect.isclass(one) and one.__name__ != name
-    }
+    aliases = find_aliases(values)
     names = [name for name in values if name not in aliases]
     blocks = [
         HEAD,
         ", ".join(f"[{name}](#{name.lower()})" for name in names),
-        f"Aliases: {', '.join(f'`{alias}` is `{name}`' for alias, name in aliases.items())}.",
+        format_aliases(aliases),
         *(block for name in names for block in describe(name, values[name])),
     ]
     return "\n\n".join(blocks) + "\n"

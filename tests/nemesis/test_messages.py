@@ -11,7 +11,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, PATIENCE_SECONDS
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import FaultTiming, NemesisError
@@ -24,7 +24,7 @@ def run_on_probes(directory, scenario):
     async def main():
         cluster = await Netns().open(NODES, directory)
         try:
-            probes, verifier = Probes(cluster), FaultVerifier(cluster)
+            probes, verifier = ProbeClient(cluster), FaultVerifier(cluster)
             await probes.start()
             await verifier.record_working_links()
             environment = Environment(cluster, Memory(), Options(NODES, servers=3), Random(1), one="n2")

@@ -11,7 +11,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.network import NetworkNemesis
@@ -21,7 +21,7 @@ def test_links_that_flap_are_cut_and_whole_by_turns_until_they_are_healed(tmp_pa
     async def main() -> None:
         cluster = await Netns().open(NODES, tmp_path)
         try:
-            probes, network = Probes(cluster), NetworkNemesis()
+            probes, network = ProbeClient(cluster), NetworkNemesis()
             await probes.start()
             environment = Environment(cluster, Memory(), Options(NODES, servers=3), Random(1))
             fault = {"links": "all", "lost": 1.0, "flap_seconds": 0.1}

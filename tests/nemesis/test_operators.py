@@ -333,7 +333,7 @@ def test_faults_that_come_late_are_as_long_and_as_far_apart_as_they_were_to_be()
         value = {"moment": "log:rain", "waited": 5.0}
         return msgspec.structs.replace(begun, time=begun.time + 5 * SECOND, value=value)
 
-    events = simulate(gen.nemesis(PostponedSchedule(gen.lift(schedule))), complete)
+    events = simulate(gen.nemesis(PostponedSchedule(gen.to_generator(schedule))), complete)
     assert [event.time // SECOND for event in events] == [2, 7, 13, 13, 25, 30, 36, 36]
 
 

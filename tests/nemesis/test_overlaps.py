@@ -12,7 +12,7 @@ from splitbrain.harness.faults.timeline import list_cluster_conditions, list_eff
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, PATIENCE_SECONDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
@@ -60,7 +60,7 @@ def run_on_probes(directory, names, scenario):
         environment = Environment(cluster, ProbeSystem(), Options(NODES, servers=3), Random(1), one="n1")
         injector = FaultInjector(package, environment, lambda: 0, print)
         try:
-            run = Run(Probes(cluster), injector)
+            run = Run(ProbeClient(cluster), injector)
             await run.probes.start()
             await injector.prepare_link_verification()
             await scenario(run)

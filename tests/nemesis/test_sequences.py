@@ -77,7 +77,7 @@ def test_a_fault_follows_an_action_on_its_node_within_the_delay(tmp_path):
 
 def test_a_fault_that_starts_late_keeps_its_length():
     times = {2: "start-kill", 3: "stop-kill", 4: "start-kill", 6: "stop-kill"}
-    schedule = gen.lift([Operation(f, time=at * SECOND) for at, f in times.items()])
+    schedule = gen.to_generator([Operation(f, time=at * SECOND) for at, f in times.items()])
 
     def complete(begun):
         return msgspec.structs.replace(begun, time=begun.time + 3 * SECOND)

@@ -14,7 +14,7 @@ from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
 from splitbrain.harness.worlds.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, FileCallCount
 from splitbrain.harness.worlds.netns.cluster import Netns
@@ -42,7 +42,7 @@ def run_on_probe(directory, names, scenario):
         world.needed = package.capabilities
         cluster = await world.open(NODES, directory)
         try:
-            probes, verifier = Probes(cluster), FaultVerifier(cluster)
+            probes, verifier = ProbeClient(cluster), FaultVerifier(cluster)
             await probes.start("n1")
             environment = Environment(cluster, ProbeSystem(), Options(NODES, servers=1), Random(1))
 

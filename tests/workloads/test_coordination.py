@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.locks import Locks
-from splitbrain.harness.history import Versioned
+from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.consul import Consul
@@ -75,9 +75,9 @@ def test_stale_reads_do_not_excuse_two_leaders(monkeypatch: pytest.MonkeyPatch) 
 def test_an_index_that_goes_back_is_allowed_where_that_is_documented(monkeypatch: pytest.MonkeyPatch) -> None:
     discover = ConsulKV.discover
 
-    async def lagging(self: ConsulKV, service: str, index: int, wait: float) -> Versioned:
+    async def lagging(self: ConsulKV, service: str, index: int, wait: float) -> VersionedValue:
         found = await discover(self, service, index, wait)
-        return Versioned(found.value, 1) if index else found
+        return VersionedValue(found.value, 1) if index else found
 
     monkeypatch.setattr(ConsulKV, "discover", lagging)
     assert run("services", 3.0, 1, nemesis="none").failure == "invalid: indexes"

@@ -13,7 +13,7 @@ from splitbrain.harness.generator.simulate import (
     simulate_mixed_outcomes,
     simulate_successes,
 )
-from splitbrain.harness.history import Op, Versioned
+from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.workloads.session import KEYS, Session, SessionClient, SessionGenerator
 
 
@@ -75,9 +75,9 @@ class Telling(Plain):
     """One that does."""
 
     def __init__(self, value: Any, index: int) -> None:
-        self.answer = Versioned(value, index)
+        self.answer = VersionedValue(value, index)
 
-    async def watch(self, key: str, index: int, wait: float) -> Versioned:
+    async def watch(self, key: str, index: int, wait: float) -> VersionedValue:
         assert (index, wait) == (0, 0.0)
         return self.answer
 
@@ -88,8 +88,8 @@ def read(kv: Any) -> Any:
 
 def test_versions_are_recorded_where_the_system_tells_them() -> None:
     assert read(Plain()) == "s0's"
-    assert read(Telling(7, 12)) == Versioned(7, 12)
+    assert read(Telling(7, 12)) == VersionedValue(7, 12)
 
 
 def test_a_missing_key_has_no_version_yet_whatever_the_stores_index_is() -> None:
-    assert read(Telling(None, 12)) == Versioned(None, 0)
+    assert read(Telling(None, 12)) == VersionedValue(None, 0)

@@ -17,7 +17,7 @@ from splitbrain.harness.generator.simulate import (
     simulate_mixed_outcomes,
     simulate_successes,
 )
-from splitbrain.harness.history import Op, OpType, Versioned
+from splitbrain.harness.history import Op, OpType, VersionedValue
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.proconsul import Proconsul
@@ -100,11 +100,11 @@ class Store:
         self.asked: list[Sequence[str]] = []
         self.wrote: list[tuple[Mapping[str, Any], Mapping[str, int]]] = []
 
-    async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+    async def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         if self.broken:
             raise Indeterminate("connection lost")
         self.asked.append(keys)
-        held = {"x": Versioned([1, 2], 3), "y": Versioned(None, 0)}
+        held = {"x": VersionedValue([1, 2], 3), "y": VersionedValue(None, 0)}
         return {key: held[key] for key in keys}
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:

@@ -11,7 +11,7 @@ import msgspec
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import filter_invocations, simulate
-from splitbrain.harness.history import Op, Versioned
+from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.workloads.watch import PACES, WAIT, WatchClient, WatchGenerator
 
 CONCURRENCY = 10
@@ -69,8 +69,8 @@ def test_the_seldom_key_is_written_twice_in_a_row_and_values_are_unique() -> Non
 class Store:
     """A KV with a watch."""
 
-    async def watch(self, key: str, index: int, wait: float) -> Versioned:
-        return Versioned(f"{key} after {index}", index + 1)
+    async def watch(self, key: str, index: int, wait: float) -> VersionedValue:
+        return VersionedValue(f"{key} after {index}", index + 1)
 
     async def close(self) -> None: ...
 

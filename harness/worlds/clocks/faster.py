@@ -4,7 +4,8 @@ Rules
 -----
 1. Every thread is traced for its whole life. Without a tracer, the calls that `timeouts.FILTER` stops would
    fail, so the kernel kills the thread if the tracer exits.
-2. A process has one tracer. `FastClock` therefore also applies clock faults, in place of `node.Clock`.
+2. A process has one tracer. `ClockSpeedUpTracer` therefore also applies clock faults, in place of
+   `node.ClockSkewController`.
 3. Stops are handled in rounds, so that busy threads starve neither other threads nor the tracer's own work.
 """
 
@@ -20,26 +21,26 @@ from contextlib import suppress
 from splitbrain.harness.worlds import linux, seccomp
 from splitbrain.harness.worlds.clocks import ptrace, timeouts, vdso
 from splitbrain.harness.worlds.clocks.node import TICK_SECONDS, list_processes
-from splitbrain.harness.worlds.skew import NO_SKEW, Skew, Speed
+from splitbrain.harness.worlds.skew import NO_SKEW, ClusterTimeScale, Skew
 
 _PR_SET_PTRACER, _PR_SET_PTRACER_ANY = 0x59616D61, -1
 _ALL_THREADS = 1  # SECCOMP_FILTER_FLAG_TSYNC
 
 
-class FastClock:
+class ClockSpeedUpTracer:
     """The tracer of processes that run at a higher speed. Use it from one thread only."""
 
     is_tracing = True
 
-    def __init__(self, speed: Speed) -> None:
+    def __init__(self, speed: ClusterTimeScale) -> None:
         self._speed = speed
         self._skew = NO_SKEW
         self._since_ns = 0
         """When the skew was set, in the cluster's time. 0 if none ever was."""
         self._stops: dict[int, int] = {}
         """The wait status of each thread that waits for `resume_stopped_threads`."""
-        self._calls: dict[int, timeouts.ShortenedCall] = {}
-        self._interrupted: dict[int, timeouts.ShortenedCall] = {}
+        self._calls: dict[int, timeouts.SyscallWithShortenedTimeout] = {}
+        self._interrupted: dict[int, timeouts.SyscallWithShortenedTimeout] = {}
         self.paused_threads: set[int] = set()
         """The threads that a stop signal has stopped. /proc does not tell them from other traced threads."""
 
@@ -116,7 +117,7 @@ class FastClock:
             ptrace.resume(child)
 
     def handle_ptrace_stop(self, thread: int, status: int) -> None:
-        """Note the ptrace stop of a thread. It stays stopped until `resume_stopped_threads`."""
+        """Queue a thread that is in a ptrace stop. It stays stopped until `resume_stopped_threads`."""
         self._stops[thread] = status
 
     def handle_thread_exit(self, thread: int) -> None:
@@ -126,7 +127,7 @@ class FastClock:
         self.paused_threads.discard(thread)
 
     def resume_stopped_threads(self) -> None:
-        """Handle the stops that have been noted, and resume their threads."""
+        """Resume each thread that `handle_ptrace_stop` has queued, after handling the cause of its stop."""
         stops, self._stops = self._stops, {}
         for thread, status in stops.items():
             with suppress(ProcessLookupError):  # killed meanwhile
@@ -159,7 +160,7 @@ class FastClock:
     def _handle_syscall_entry(self, thread: int) -> None:
         interrupted = self._interrupted.pop(thread, None)
         try:
-            call = timeouts.shorten_call(thread, self._speed, self._compute_skew_ns(), interrupted)
+            call = timeouts.shorten_syscall_timeout(thread, self._speed, self._compute_skew_ns(), interrupted)
         except OSError:  # a bad address or descriptor, which the kernel will report to the program
             call = None
         if call is None:
@@ -189,7 +190,7 @@ class FastClock:
                 self.resume_stopped_threads()
 
 
-def accelerate_own_process(speed: Speed) -> None:
+def accelerate_own_process(speed: ClusterTimeScale) -> None:
     """Run the calling process, and all that it starts, at `speed` from now on. Raises vdso.ClockUnsupported.
 
     A new child process becomes the tracer. No other thread may start a thread or process meanwhile.
@@ -204,7 +205,7 @@ def accelerate_own_process(speed: Speed) -> None:
     # Yama lets only ancestors trace a process, unless it is told otherwise. Without Yama, prctl fails.
     with suppress(OSError):
         linux.prctl(_PR_SET_PTRACER, _PR_SET_PTRACER_ANY)
-    _, error = _run_in_child(patch_and_trace_process, then=FastClock(speed).trace_until_exit)
+    _, error = _run_in_child(patch_and_trace_process, then=ClockSpeedUpTracer(speed).trace_until_exit)
     with suppress(OSError):
         linux.prctl(_PR_SET_PTRACER, 0)
     if error:
@@ -222,7 +223,7 @@ def explain_why_unavailable() -> str | None:
     """
 
     def try_accelerating_own_process() -> None:
-        speed = Speed(2)
+        speed = ClusterTimeScale(2)
         accelerate_own_process(speed)
         try:
             select.epoll().poll(0.001)

@@ -18,7 +18,7 @@ SIGNALS_MAX = 100
 """A process that has received this many signals is no longer traced, because each costs it about 50 us."""
 
 
-class Clock:
+class ClockSkewController:
     """The controller that skews the wall clock of all processes on a node.
 
     Use it only on the main thread of the node's init process. While the clock is skewed, single-threaded

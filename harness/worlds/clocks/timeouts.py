@@ -1,9 +1,9 @@
 """Shortens the timeouts of system calls, for processes whose clocks run faster than the host's.
 
-`FILTER` stops a thread when it enters a call with a timeout. `shorten_call` points the call at a shortened
-copy of the timeout, below the red zone of the thread's stack. The original may be read-only, or shared with
-other threads. When the call returns, `ShortenedCall.restore_after_return` restores the registers and the
-stack, and converts the remaining time that the kernel reports.
+`FILTER` stops a thread when it enters a call with a timeout. `shorten_syscall_timeout` points the call at a
+shortened copy of the timeout, below the red zone of the thread's stack. The original may be read-only, or
+shared with other threads. When the call returns, `SyscallWithShortenedTimeout.restore_after_return` restores
+the registers and the stack, and converts the remaining time that the kernel reports.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from splitbrain.harness.worlds.clocks.ptrace import (
     RSI,
     RSP,
 )
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 _POLL, _SELECT, _NANOSLEEP, _SETITIMER, _SIGTIMEDWAIT, _FUTEX = 7, 23, 35, 38, 128, 202
 _RESTART_SYSCALL, _SEMTIMEDOP, _CLOCK_NANOSLEEP, _EPOLL_WAIT, _PSELECT, _PPOLL = 219, 220, 230, 232, 270, 271
@@ -106,10 +106,10 @@ FILTER = _assemble_filter()
 """The seccomp filter that stops a thread for its tracer at each call with a timeout."""
 
 
-class ShortenedCall:
+class SyscallWithShortenedTimeout:
     """A system call whose timeout is shortened. The methods need its thread stopped, and raise OSError."""
 
-    def __init__(self, thread: int, registers: list[int], speed: Speed) -> None:
+    def __init__(self, thread: int, registers: list[int], speed: ClusterTimeScale) -> None:
         self._thread = thread
         self._registers = registers
         """The registers as the program set them."""
@@ -225,14 +225,14 @@ class ShortenedCall:
             lengthened = [time * self._speed.factor for time in times]
             ptrace.poke_words(self._thread, target, _encode_times(lengthened, signature.unit_ns))
 
-    def is_continued_by(self, registers: Sequence[int]) -> bool:
+    def is_resumed_by_restart_syscall(self, registers: Sequence[int]) -> bool:
         """Return whether a restart_syscall with these registers continues this call."""
         return all(registers[one] == self._registers[one] for one in (RIP, RSP, *_ARGUMENTS))
 
 
-def shorten_call(
-    thread: int, speed: Speed, skew_ns: int, interrupted: ShortenedCall | None
-) -> ShortenedCall | None:
+def shorten_syscall_timeout(
+    thread: int, speed: ClusterTimeScale, skew_ns: int, interrupted: SyscallWithShortenedTimeout | None
+) -> SyscallWithShortenedTimeout | None:
     """Shorten the timeout of the call at which `FILTER` has stopped the thread. Raises OSError.
 
     Return the call if it must be finished when it returns. `interrupted` is the thread's last call, if
@@ -241,10 +241,14 @@ def shorten_call(
     registers = ptrace.get_registers(thread)
     number = registers[ORIG_RAX]
     if number == _RESTART_SYSCALL:
-        return interrupted if interrupted is not None and interrupted.is_continued_by(registers) else None
+        return (
+            interrupted
+            if interrupted is not None and interrupted.is_resumed_by_restart_syscall(registers)
+            else None
+        )
     if number not in _SIGNATURES and number not in _MILLISECONDS:
         return None  # a filter of the program's own has stopped it
-    call = ShortenedCall(thread, registers, speed)
+    call = SyscallWithShortenedTimeout(thread, registers, speed)
     return call if call.shorten(skew_ns) else None
 
 

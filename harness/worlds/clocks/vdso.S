@@ -2,7 +2,7 @@
 #
 #     as vdso.S -o vdso.o && objcopy --output-target=binary vdso.o vdso.bin
 #
-# The code gets the time with a system call, and multiplies it by `factor` (`Speed`). For a wall clock it then
+# The code gets the time with a system call, and multiplies it by `factor` (`skew.py`). For a wall clock it then
 # adds `shift`, and applies the formula of `Skew.offset_ns_at`:
 #
 #     age = time - since

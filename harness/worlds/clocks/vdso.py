@@ -34,7 +34,7 @@ from splitbrain.harness.worlds.clocks.ptrace import (
     RSI,
     RSP,
 )
-from splitbrain.harness.worlds.skew import NORMAL_SPEED, Skew, Speed
+from splitbrain.harness.worlds.skew import NORMAL_SPEED, ClusterTimeScale, Skew
 
 CODE = bytes.fromhex(
     "eb17660f1f440000e9c50000000f1f00e9ee0000000f1f00ccb8e40000000f0585c00f85a900000083ff1f0f87a00000"
@@ -210,7 +210,7 @@ def is_patched(process: int) -> bool:
     return read_entry_points(process) == b"".join(_build_jump_instructions().values())
 
 
-def patch(process: int, skew: Skew, since_ns: int, speed: Speed = NORMAL_SPEED) -> None:
+def patch(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale = NORMAL_SPEED) -> None:
     """Skew the process's wall clock, by patching its vDSO while the process is briefly stopped.
 
     The clock behaves as if `skew` had been applied at the time `since_ns`. Raises ClockUnsupported if the
@@ -245,7 +245,9 @@ def _is_at_unsafe_instruction(thread: int, process: int) -> bool:
     )
 
 
-def write_patch(process: int, thread: int, skew: Skew, since_ns: int, speed: Speed = NORMAL_SPEED) -> None:
+def write_patch(
+    process: int, thread: int, skew: Skew, since_ns: int, speed: ClusterTimeScale = NORMAL_SPEED
+) -> None:
     """Overwrite the vDSO clock functions of a stopped process with code that applies `speed` and `skew`.
 
     `thread` is any thread of the process; ptrace writes to the memory through it.
@@ -256,7 +258,7 @@ def write_patch(process: int, thread: int, skew: Skew, since_ns: int, speed: Spe
         ptrace.write(thread, base + place, jump)
 
 
-def _pack_variables(skew: Skew, since_ns: int, speed: Speed) -> bytes:
+def _pack_variables(skew: Skew, since_ns: int, speed: ClusterTimeScale) -> bytes:
     return VARIABLES.pack(
         since_ns,
         round(skew.offset * 1e9),
@@ -268,7 +270,7 @@ def _pack_variables(skew: Skew, since_ns: int, speed: Speed) -> bytes:
     )
 
 
-def replace_skew(process: int, skew: Skew, since_ns: int, speed: Speed) -> None:
+def replace_skew(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale) -> None:
     """Change the skew of a patched process without stopping it. `since_ns` must differ from the last one.
 
     Raises OSError.
@@ -280,7 +282,7 @@ def replace_skew(process: int, skew: Skew, since_ns: int, speed: Speed) -> None:
         os.pwrite(memory.fileno(), variables[:_SINCE_BYTES], address)
 
 
-def has_skew(process: int, skew: Skew, since_ns: int, speed: Speed) -> bool:
+def has_skew(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale) -> bool:
     """Return whether the process's vDSO applies this skew. Raises ProcessLookupError if it has exited."""
     found = ptrace.read(process, _find_vdso(process) + _read_layout().room, VARIABLES.size)
     return is_patched(process) and found == _pack_variables(skew, since_ns, speed)

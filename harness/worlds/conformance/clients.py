@@ -11,7 +11,13 @@ from typing import Any
 from splitbrain.harness.errors import Indeterminate, Refused
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, PROBE_PORT, Probes, assert_raises, check
+from splitbrain.harness.worlds.conformance.suite import (
+    ALL_LINKS,
+    PROBE_PORT,
+    ProbeClient,
+    assert_raises,
+    check,
+)
 
 
 class BlockingClient:
@@ -55,7 +61,7 @@ class AsyncClient:
 
 
 @check("clients")
-async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) -> None:
+async def a_client_with_sockets_of_its_own_reaches_every_node(probes: ProbeClient) -> None:
     await probes.start()
 
     async def query_node(factory: type[BlockingClient | AsyncClient], node: str) -> None:
@@ -72,7 +78,7 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) ->
 
 
 @check("clients", "cut", name="a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never")
-async def a_partition_affects_only_clients_placed_on_a_node(probes: Probes) -> None:
+async def a_partition_affects_only_clients_placed_on_a_node(probes: ProbeClient) -> None:
     """Check that a partition cuts off a client created with `at=node`, but not one created without `at`."""
     await probes.start()
     there = probes.cluster.address("n2")
@@ -92,7 +98,7 @@ async def a_partition_affects_only_clients_placed_on_a_node(probes: Probes) -> N
 
 
 @check("clients", "kill", name="a_client_behind_a_node_outlives_its_processes")
-async def a_client_placed_on_a_node_survives_a_kill(probes: Probes) -> None:
+async def a_client_placed_on_a_node_survives_a_kill(probes: ProbeClient) -> None:
     """Check that a client created with `at=node` still works after that node's process is killed."""
     await probes.start()
     client = await probes.cluster.create_client_in_network(AsyncClient, probes.cluster.address("n2"), at="n1")
@@ -101,7 +107,7 @@ async def a_client_placed_on_a_node_survives_a_kill(probes: Probes) -> None:
 
 
 @check("clients", name="outcomes_arrive_as_they_are_and_bugs_with_their_place")
-async def client_exceptions_reach_the_caller(probes: Probes) -> None:
+async def client_exceptions_reach_the_caller(probes: ProbeClient) -> None:
     """Check that the exceptions of a client's methods reach the caller of its proxy.
 
     Refused and Indeterminate keep their type. Any other exception becomes a ClientError that names the source
@@ -121,7 +127,7 @@ async def client_exceptions_reach_the_caller(probes: Probes) -> None:
 
 
 @check("clients", name="a_client_that_hangs_holds_nobody_up")
-async def a_hanging_client_does_not_block_other_clients(probes: Probes) -> None:
+async def a_hanging_client_does_not_block_other_clients(probes: ProbeClient) -> None:
     """Check that a client that is stuck in a call blocks neither other clients nor its own `close`."""
     await probes.start("n1")
     address = probes.cluster.address("n1")
@@ -139,5 +145,5 @@ async def a_hanging_client_does_not_block_other_clients(probes: Probes) -> None:
 
 
 @check("clients")
-async def a_client_that_cannot_be_imported_is_an_error_that_says_so(probes: Probes) -> None:
+async def a_client_that_cannot_be_imported_is_an_error_that_says_so(probes: ProbeClient) -> None:
     await assert_raises(SetupError, probes.cluster.create_client_in_network(lambda: None))

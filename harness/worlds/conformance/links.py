@@ -11,7 +11,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     ALL_LINKS,
     DATAGRAMS,
     NODES,
-    Probes,
+    ProbeClient,
     assert_raises,
     check,
     send_probe_request,
@@ -21,13 +21,13 @@ from splitbrain.harness.worlds.conformance.suite import (
 
 
 @check("cut", name="at_first_every_link_passes")
-async def all_links_work_initially(probes: Probes) -> None:
+async def all_links_work_initially(probes: ProbeClient) -> None:
     await probes.start()
     await probes.assert_only_links_work(set(ALL_LINKS))
 
 
 @check("cut")
-async def a_cut_drops_the_named_directions_and_no_other(probes: Probes) -> None:
+async def a_cut_drops_the_named_directions_and_no_other(probes: ProbeClient) -> None:
     await probes.start()
     cut = {("n1", "n2"), ("n3", "n1")}
     await probes.cluster.cut(cut)
@@ -35,7 +35,7 @@ async def a_cut_drops_the_named_directions_and_no_other(probes: Probes) -> None:
 
 
 @check("cut")
-async def a_cut_replaces_the_one_before(probes: Probes) -> None:
+async def a_cut_replaces_the_one_before(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2"), ("n2", "n1")])
     await probes.cluster.cut([("n1", "n3")])
@@ -43,7 +43,7 @@ async def a_cut_replaces_the_one_before(probes: Probes) -> None:
 
 
 @check("cut", name="a_heal_makes_every_link_whole")
-async def healing_restores_all_links(probes: Probes) -> None:
+async def healing_restores_all_links(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut(ALL_LINKS)
     await probes.assert_only_links_work(set())
@@ -52,7 +52,7 @@ async def healing_restores_all_links(probes: Probes) -> None:
 
 
 @check("cut")
-async def a_cut_in_one_direction_stops_established_streams_until_it_heals(probes: Probes) -> None:
+async def a_cut_in_one_direction_stops_established_streams_until_it_heals(probes: ProbeClient) -> None:
     await probes.start()
     for name, receiver in (("cut", "n2"), ("whole", "n3")):
         assert await probes.can_connect("n1", name, receiver)
@@ -65,7 +65,7 @@ async def a_cut_in_one_direction_stops_established_streams_until_it_heals(probes
 
 
 @check("cut")
-async def no_stream_opens_across_a_cut_in_either_direction(probes: Probes) -> None:
+async def no_stream_opens_across_a_cut_in_either_direction(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     assert not await probes.ask("n1", "dial", "forth", probes.cluster.address("n2"))
@@ -76,7 +76,7 @@ async def no_stream_opens_across_a_cut_in_either_direction(probes: Probes) -> No
 
 
 @check("cut")
-async def clients_are_never_cut(probes: Probes) -> None:
+async def clients_are_never_cut(probes: ProbeClient) -> None:
     await probes.start()
     async with probes.open_connection("n1") as established:
         await probes.cluster.cut(ALL_LINKS)
@@ -86,7 +86,7 @@ async def clients_are_never_cut(probes: Probes) -> None:
 
 
 @check("cut", name="a_cut_outlasts_the_processes")
-async def a_partition_survives_process_restarts(probes: Probes) -> None:
+async def a_partition_survives_process_restarts(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     await probes.cluster.kill("n1")
@@ -96,7 +96,7 @@ async def a_partition_survives_process_restarts(probes: Probes) -> None:
 
 
 @check("cut", name="a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing")
-async def cutting_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> None:
+async def cutting_an_unknown_link_fails_and_changes_nothing(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     await assert_raises(InjectionError, probes.cluster.cut([("n1", "n9")]))
@@ -108,7 +108,7 @@ async def cutting_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> N
 
 
 @check("loss", "duplication", name="a_shape_changes_what_goes_over_the_named_directions_and_no_other")
-async def loss_and_duplication_affect_only_the_given_links(probes: Probes) -> None:
+async def loss_and_duplication_affect_only_the_given_links(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0), ("n2", "n3"): Shape(twice=1.0)})
     counts = await _send_and_count_datagrams(probes, "a")
@@ -123,7 +123,7 @@ async def loss_and_duplication_affect_only_the_given_links(probes: Probes) -> No
 
 
 @check("delay")
-async def late_datagrams_come_later_and_none_is_lost(probes: Probes) -> None:
+async def late_datagrams_come_later_and_none_is_lost(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(late=1.0, delay_ms_max=5000 * suite.SILENCE_SECONDS)})
     await probes.ask("n1", "send", probes.cluster.address("n2"), "late", DATAGRAMS)
@@ -135,38 +135,40 @@ async def late_datagrams_come_later_and_none_is_lost(probes: Probes) -> None:
 
 
 @check("delay", name="ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing")
-async def added_latency_is_accurate_and_spares_other_links(probes: Probes) -> None:
+async def added_latency_is_accurate_and_spares_other_links(probes: ProbeClient) -> None:
     """Check that 10 ms of latency on one link add 10 ms to its round trip, and do not affect other links."""
     await probes.start()
     for name in ("n2", "n3"):
         assert await probes.can_connect("n1", name, name)
     before = {name: await _measure_round_trip_ms(probes, name) for name in ("n2", "n3")}
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=10.0)})
-    await _await_round_trip_time(probes, "n2", before["n2"] + 10.0, within=suite.EXACT_MS)
-    await _await_round_trip_time(probes, "n3", before["n3"], within=suite.NOTHING_MS)
+    await _await_round_trip_time(probes, "n2", before["n2"] + 10.0, tolerance_ms=suite.EXACT_MS)
+    await _await_round_trip_time(probes, "n3", before["n3"], tolerance_ms=suite.NOTHING_MS)
     await probes.cluster.shape({})
-    await _await_round_trip_time(probes, "n2", before["n2"], within=suite.NOTHING_MS)
+    await _await_round_trip_time(probes, "n2", before["n2"], tolerance_ms=suite.NOTHING_MS)
 
 
-async def _await_round_trip_time(probes: Probes, name: str, expected_ms: float, within: float) -> None:
-    """Wait until the round-trip time of a connection is within `within` milliseconds of `expected_ms`.
+async def _await_round_trip_time(
+    probes: ProbeClient, name: str, expected_ms: float, tolerance_ms: float
+) -> None:
+    """Wait until the round-trip time of a connection is within `tolerance_ms` of `expected_ms`.
 
-    `name` identifies a connection that node n1 has opened with `Probes.can_connect`. The measurement is
+    `name` identifies a connection that node n1 has opened with `ProbeClient.can_connect`. The measurement is
     repeated until a timeout, because a single one could be too slow on a busy machine.
     """
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
-    while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > within:
+    while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > tolerance_ms:
         assert asyncio.get_running_loop().time() < deadline, f"{took:.3f} ms, not {expected_ms:.3f} ms"
 
 
-async def _measure_round_trip_ms(probes: Probes, name: str) -> float:
+async def _measure_round_trip_ms(probes: ProbeClient, name: str) -> float:
     """Return the 10th percentile of 50 round-trip times over n1's connection `name`."""
     times: list[float] = await probes.ask("n1", "time_exchanges", name, 50)
     return statistics.quantiles(times, n=10)[0]
 
 
 @check("loss", "duplication", "delay", name="streams_lose_nothing_to_a_shape")
-async def tcp_delivers_everything_over_a_lossy_link(probes: Probes) -> None:
+async def tcp_delivers_everything_over_a_lossy_link(probes: ProbeClient) -> None:
     """Check that every message gets through a TCP connection over a lossy link.
 
     TCP doubles its retransmission timeout after each loss, so six losses in a row would exceed this suite's
@@ -192,7 +194,7 @@ async def tcp_delivers_everything_over_a_lossy_link(probes: Probes) -> None:
 
 
 @check("delay")
-async def a_long_message_arrives_whole_over_a_shaped_link(probes: Probes) -> None:
+async def a_long_message_arrives_whole_over_a_shaped_link(probes: ProbeClient) -> None:
     """Check that a message of many TCP segments arrives intact over a link with added latency.
 
     The sender leaves checksums and segmentation to the network device (offloading), so the mechanism that
@@ -205,7 +207,7 @@ async def a_long_message_arrives_whole_over_a_shaped_link(probes: Probes) -> Non
 
 
 @check("loss", "cut")
-async def a_link_may_be_shaped_and_cut_at_once(probes: Probes) -> None:
+async def a_link_may_be_shaped_and_cut_at_once(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=1.0), ("n2", "n3"): Shape(lost=1.0)})
@@ -215,7 +217,7 @@ async def a_link_may_be_shaped_and_cut_at_once(probes: Probes) -> None:
 
 
 @check("loss", "kill", name="a_shape_outlasts_the_processes")
-async def packet_loss_survives_process_restarts(probes: Probes) -> None:
+async def packet_loss_survives_process_restarts(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.kill("n1")
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
@@ -225,7 +227,7 @@ async def packet_loss_survives_process_restarts(probes: Probes) -> None:
 
 
 @check("loss", name="a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing")
-async def shaping_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> None:
+async def shaping_an_unknown_link_fails_and_changes_nothing(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
     await assert_raises(InjectionError, probes.cluster.shape({("n1", "n9"): Shape(lost=1.0)}))
@@ -233,7 +235,7 @@ async def shaping_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> N
 
 
 @check("corruption", "commands")
-async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
+async def damaged_datagrams_are_thrown_away(probes: ProbeClient) -> None:
     """Check that the receiver drops corrupted datagrams because their checksums are wrong.
 
     A few may still arrive, because the flipped bit can be in the source MAC address, which no checksum
@@ -254,7 +256,7 @@ async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
             pass
 
 
-async def _count_checksum_errors(probes: Probes, node: str) -> int:
+async def _count_checksum_errors(probes: ProbeClient, node: str) -> int:
     """Return how many datagrams the node's kernel has dropped because of a bad checksum."""
     snmp = (await probes.cluster.run(node, ["cat", "/proc/net/snmp"])).check().stdout.decode()
     names, counts = (line.split() for line in snmp.splitlines() if line.startswith("Udp:"))
@@ -262,7 +264,7 @@ async def _count_checksum_errors(probes: Probes, node: str) -> int:
 
 
 @check("jitter", name="jitter_makes_times_differ_and_lets_nothing_overtake")
-async def jitter_varies_latency_without_reordering(probes: Probes) -> None:
+async def jitter_varies_latency_without_reordering(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.can_connect("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(jitter_ms=20.0)})
@@ -282,7 +284,7 @@ async def jitter_varies_latency_without_reordering(probes: Probes) -> None:
 
 
 @check("bandwidth", name="a_slow_link_takes_as_long_as_it_must_one_way")
-async def a_bandwidth_limit_slows_transfers(probes: Probes) -> None:
+async def a_bandwidth_limit_slows_transfers(probes: ProbeClient) -> None:
     """Check that a bandwidth limit slows a transfer down to that rate, until it is removed."""
     await probes.start("n1", "n2")
     assert await probes.can_connect("n1", "s", "n2")
@@ -302,7 +304,7 @@ async def a_bandwidth_limit_slows_transfers(probes: Probes) -> None:
 
 
 @check("protocols", name="datagrams_or_streams_alone_may_be_lost")
-async def packet_loss_can_be_limited_to_udp_or_tcp(probes: Probes) -> None:
+async def packet_loss_can_be_limited_to_udp_or_tcp(probes: ProbeClient) -> None:
     """Check that packet loss can be limited to UDP, or to TCP."""
     await probes.start()
     assert await probes.can_connect("n1", "s", "n2")
@@ -317,7 +319,7 @@ async def packet_loss_can_be_limited_to_udp_or_tcp(probes: Probes) -> None:
 
 
 @check("message order")
-async def held_messages_all_arrive_in_another_order(probes: Probes) -> None:
+async def held_messages_all_arrive_in_another_order(probes: ProbeClient) -> None:
     await probes.start()
     assert await probes.can_connect("n1", "s", "n2")
     tags = [f"held {number}" for number in range(DATAGRAMS)]
@@ -336,7 +338,7 @@ async def held_messages_all_arrive_in_another_order(probes: Probes) -> None:
 
 
 @check("message order")
-async def opening_a_held_link_delivers_what_waited(probes: Probes) -> None:
+async def opening_a_held_link_delivers_what_waited(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.can_connect("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(held=True)})
@@ -348,7 +350,7 @@ async def opening_a_held_link_delivers_what_waited(probes: Probes) -> None:
 
 
 @check("resets", name="a_reset_ends_the_streams_that_stand_and_no_others")
-async def reset_breaks_only_the_given_nodes_connections(probes: Probes) -> None:
+async def reset_breaks_only_the_given_nodes_connections(probes: ProbeClient) -> None:
     """Check that `reset_tcp_connections` breaks the existing TCP connections between the given nodes, and no
     others."""
     await probes.start()
@@ -363,7 +365,7 @@ async def reset_breaks_only_the_given_nodes_connections(probes: Probes) -> None:
     await assert_raises(InjectionError, probes.cluster.reset_tcp_connections([("n1", "n9")]))
 
 
-async def _send_and_count_datagrams(probes: Probes, tag: str) -> dict[Link, int]:
+async def _send_and_count_datagrams(probes: ProbeClient, tag: str) -> dict[Link, int]:
     """Send `DATAGRAMS` datagrams over each link, and return how many arrive on each."""
     for a, b in ALL_LINKS:
         await probes.ask(a, "send", probes.cluster.address(b), tag + a, DATAGRAMS)

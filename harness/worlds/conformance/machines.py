@@ -10,7 +10,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     ALL_LINKS,
     NODES,
     POWER_CUTS,
-    Probes,
+    ProbeClient,
     assert_raises,
     check,
     send_probe_request,
@@ -20,7 +20,7 @@ from splitbrain.harness.worlds.conformance.suite import (
 
 
 @check("power", name="a_node_without_power_says_nothing_until_it_is_started_again")
-async def a_powered_off_node_is_silent_until_restarted(probes: Probes) -> None:
+async def a_powered_off_node_is_silent_until_restarted(probes: ProbeClient) -> None:
     await probes.start()
     async with probes.open_connection("n1") as (reader, _):
         await probes.cluster.power_off("n1")
@@ -39,7 +39,7 @@ async def a_powered_off_node_is_silent_until_restarted(probes: Probes) -> None:
 
 
 @check("power")
-async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(probes: Probes) -> None:
+async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(probes: ProbeClient) -> None:
     lost = 0
     await probes.start("n1")
     for number in range(POWER_CUTS):
@@ -59,7 +59,7 @@ async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(prob
 
 
 @check("flush trap", name="a_trap_cuts_the_power_exactly_at_its_step")
-async def a_crash_point_cuts_power_at_the_given_sync_step(probes: Probes) -> None:
+async def a_crash_point_cuts_power_at_the_given_sync_step(probes: ProbeClient) -> None:
     kept: dict[CrashStep, set[str]] = {"written": set(), "synced": set(), "sent": set()}
     await probes.start("n1")
     for step, left in kept.items():
@@ -72,7 +72,7 @@ async def a_crash_point_cuts_power_at_the_given_sync_step(probes: Probes) -> Non
     assert all(record.expected for record in probes.cluster.exits)
 
 
-async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
+async def _crash_during_sync(probes: ProbeClient, step: CrashStep) -> str:
     """Cut node n1's power while it syncs an append, and return how much of the appended text survives.
 
     The appended text is "y", so the result is "y" if the write was kept. `step` is the moment of the sync at
@@ -98,7 +98,7 @@ async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
 
 
 @check("flush trap", name="a_trap_silences_its_node_before_anybody_hears_it_end")
-async def a_crash_point_does_not_close_connections(probes: Probes) -> None:
+async def a_crash_point_does_not_close_connections(probes: ProbeClient) -> None:
     """Check that a power cut at a crash point makes the node silent, without closing its connections."""
     sprung = asyncio.Event()
     await probes.start("n1")
@@ -115,7 +115,7 @@ async def a_crash_point_does_not_close_connections(probes: Probes) -> None:
 
 
 @check("flush trap", name="a_trap_goes_when_it_is_cleared_and_with_its_process")
-async def clearing_or_process_exit_removes_a_crash_point(probes: Probes) -> None:
+async def clearing_or_process_exit_removes_a_crash_point(probes: ProbeClient) -> None:
     """Check that a crash point is removed by `clear_crash_points`, and also when the node's process exits."""
     sprung: list[str] = []
     await assert_raises(InjectionError, probes.cluster.set_crash_point("n1", "written", "any"))
@@ -136,7 +136,7 @@ async def clearing_or_process_exit_removes_a_crash_point(probes: Probes) -> None
 
 
 @check(name="what_is_on_a_disk_can_be_exchanged_and_lost")
-async def disks_can_be_swapped_and_wiped(probes: Probes) -> None:
+async def disks_can_be_swapped_and_wiped(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     await probes.ask("n1", "append", "first")
     await probes.cluster.kill("n1")
@@ -154,7 +154,7 @@ async def disks_can_be_swapped_and_wiped(probes: Probes) -> None:
 
 
 @check("clock offset", name="a_clock_is_as_far_off_as_it_is_set_and_others_are_not")
-async def a_clock_offset_applies_only_to_its_node(probes: Probes) -> None:
+async def a_clock_offset_applies_only_to_its_node(probes: ProbeClient) -> None:
     await probes.start()
     for offset in (100.0, -100.0, 0.0):
         await probes.cluster.set_clock("n1", Skew(offset))
@@ -164,7 +164,7 @@ async def a_clock_offset_applies_only_to_its_node(probes: Probes) -> None:
 
 
 @check("clock rate", "clock offset", name="a_monotonic_clock_goes_as_fast_as_it_is_set_and_never_back")
-async def a_monotonic_clock_runs_at_the_configured_rate(probes: Probes) -> None:
+async def a_monotonic_clock_runs_at_the_configured_rate(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for rate in (2.0, 0.5, 1.0):
         await probes.cluster.set_clock("n1", Skew(50.0, rate=rate))
@@ -177,7 +177,7 @@ async def a_monotonic_clock_runs_at_the_configured_rate(probes: Probes) -> None:
 
 
 @check("clock offset", name="a_clock_stays_as_it_is_when_its_process_is_another")
-async def a_clock_offset_survives_a_process_restart(probes: Probes) -> None:
+async def a_clock_offset_survives_a_process_restart(probes: ProbeClient) -> None:
     """Check that a clock skew still applies after the node's process is killed and restarted."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(100.0))
@@ -188,7 +188,7 @@ async def a_clock_offset_survives_a_process_restart(probes: Probes) -> None:
 
 
 @check("clock drift", name="a_clock_that_drifts_is_further_off_the_longer_it_does")
-async def clock_drift_accumulates_over_time(probes: Probes) -> None:
+async def clock_drift_accumulates_over_time(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for drift in (0.5, -0.5):
         await probes.cluster.set_clock("n1", Skew(drift=drift))
@@ -199,13 +199,13 @@ async def clock_drift_accumulates_over_time(probes: Probes) -> None:
         assert abs(others_after - others_before - (others_ended - others_began)) < 0.1 * suite.SILENCE_SECONDS
 
 
-async def _read_clocks(probes: Probes) -> list[list[float]]:
+async def _read_clocks(probes: ProbeClient) -> list[list[float]]:
     """Read the clocks of nodes n1 and n2, and return a [monotonic time, wall time] pair for each."""
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
 
 @check("clock strobe", name="a_strobe_has_a_clock_jump_there_and_back")
-async def a_strobe_alternates_between_true_and_shifted_time(probes: Probes) -> None:
+async def a_strobe_alternates_between_true_and_shifted_time(probes: ProbeClient) -> None:
     """Check that `Skew.strobe` makes the wall clock alternate between the true time and a shifted time."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(strobe=100.0, period=0.01))
@@ -218,7 +218,7 @@ async def a_strobe_alternates_between_true_and_shifted_time(probes: Probes) -> N
 
 
 @check("clock reading", "clock offset", name="a_clock_is_read_as_the_node_has_it")
-async def read_clock_returns_the_applied_offset(probes: Probes) -> None:
+async def read_clock_returns_the_applied_offset(probes: ProbeClient) -> None:
     """Check that `read_clock` returns the offset that `set_clock` applied."""
     await probes.start("n1")
     cluster = probes.cluster
@@ -233,7 +233,7 @@ async def read_clock_returns_the_applied_offset(probes: Probes) -> None:
 
 
 @check("full disk", name="a_full_disk_takes_nothing_until_there_is_room_again")
-async def a_full_disk_rejects_writes_until_healed(probes: Probes) -> None:
+async def a_full_disk_rejects_writes_until_healed(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
     await probes.cluster.set_disk_condition("n1", "full")
@@ -246,7 +246,7 @@ async def a_full_disk_rejects_writes_until_healed(probes: Probes) -> None:
 
 
 @check("failing disk", name="a_failing_disk_flushes_nothing_until_it_is_whole_again")
-async def a_failing_disk_fails_fsync_until_healed(probes: Probes) -> None:
+async def a_failing_disk_fails_fsync_until_healed(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for node in ("n1", "n2"):
         await probes.ask(node, "append", "x")
@@ -259,7 +259,7 @@ async def a_failing_disk_fails_fsync_until_healed(probes: Probes) -> None:
 
 
 @check("read-only disk", name="a_read_only_disk_shows_what_it_has_and_takes_nothing")
-async def a_read_only_disk_allows_reads_and_rejects_writes(probes: Probes) -> None:
+async def a_read_only_disk_allows_reads_and_rejects_writes(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
     await probes.cluster.set_disk_condition("n1", "read-only")
@@ -272,7 +272,7 @@ async def a_read_only_disk_allows_reads_and_rejects_writes(probes: Probes) -> No
 
 
 @check("slow disk", name="a_slow_disk_takes_its_time_now_and_then")
-async def a_slow_disk_delays_some_fsyncs(probes: Probes) -> None:
+async def a_slow_disk_delays_some_fsyncs(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     loop = asyncio.get_running_loop()
     longest: dict[str, float] = {}
@@ -287,7 +287,7 @@ async def a_slow_disk_delays_some_fsyncs(probes: Probes) -> None:
 
 
 @check("stalled disk")
-async def a_stalled_disk_holds_an_fsync_until_it_is_restored(probes: Probes) -> None:
+async def a_stalled_disk_holds_an_fsync_until_it_is_restored(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     await probes.ask("n1", "append", "x")
     await probes.cluster.set_disk_condition("n1", "stalled")
@@ -301,7 +301,7 @@ async def a_stalled_disk_holds_an_fsync_until_it_is_restored(probes: Probes) -> 
 
 
 @check("stalled disk", "kill")
-async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: Probes) -> None:
+async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "append", "x")
     await probes.cluster.set_disk_condition("n1", "stalled")
@@ -315,7 +315,7 @@ async def a_process_that_waits_for_a_stalled_disk_can_be_killed(probes: Probes) 
 
 
 @check("rotten disk", name="rot_changes_what_is_safe_on_the_disk_and_says_what")
-async def bit_rot_corrupts_synced_data_and_is_reported(probes: Probes) -> None:
+async def bit_rot_corrupts_synced_data_and_is_reported(probes: ProbeClient) -> None:
     """Check that `inject_bit_rot` corrupts synced data, and returns a description of the damage."""
     await probes.start("n1")
     assert await probes.cluster.inject_bit_rot("n1", "any") is None, "an empty disk has nothing to corrupt"
@@ -332,7 +332,7 @@ async def bit_rot_corrupts_synced_data_and_is_reported(probes: Probes) -> None:
 
 
 @check("misdirected disk", name="a_misdirected_sector_is_found_elsewhere_and_not_in_its_place")
-async def a_misdirected_write_moves_a_sector(probes: Probes) -> None:
+async def a_misdirected_write_moves_a_sector(probes: ProbeClient) -> None:
     await probes.start("n1")
     assert await probes.cluster.inject_misdirected_write("n1", "any") is None, (
         "an empty disk has nothing to corrupt"

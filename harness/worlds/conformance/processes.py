@@ -23,7 +23,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     DAEMON_PORT,
     NODES,
     PROBE_PORT,
-    Probes,
+    ProbeClient,
     assert_closed,
     assert_raises,
     await_and_discard,
@@ -36,7 +36,7 @@ from splitbrain.harness.worlds.file_calls import ANY_FILE, CAPABILITY_BY_CALL, C
 
 
 @check()
-async def a_started_process_serves_clients_and_has_its_environment(probes: Probes) -> None:
+async def a_started_process_serves_clients_and_has_its_environment(probes: ProbeClient) -> None:
     await probes.start()
     for node in NODES:
         assert probes.cluster.is_process_running(node)
@@ -45,7 +45,7 @@ async def a_started_process_serves_clients_and_has_its_environment(probes: Probe
 
 
 @check()
-async def output_goes_to_the_end_of_the_nodes_log(probes: Probes) -> None:
+async def output_goes_to_the_end_of_the_nodes_log(probes: ProbeClient) -> None:
     for _ in range(2):
         await probes.start("n1")
         await probes.cluster.kill("n1")
@@ -54,7 +54,7 @@ async def output_goes_to_the_end_of_the_nodes_log(probes: Probes) -> None:
 
 
 @check()
-async def files_that_are_written_to_a_node_can_be_read_from_it(probes: Probes) -> None:
+async def files_that_are_written_to_a_node_can_be_read_from_it(probes: ProbeClient) -> None:
     cluster = probes.cluster
     await cluster.write("n1", "conf/settings", b"one")
     await cluster.write("n1", "conf/settings", b"another")
@@ -63,7 +63,7 @@ async def files_that_are_written_to_a_node_can_be_read_from_it(probes: Probes) -
 
 
 @check("commands", name="a_process_finds_at_its_home_what_was_written_there")
-async def written_files_appear_in_the_home_directory(probes: Probes) -> None:
+async def written_files_appear_in_the_home_directory(probes: ProbeClient) -> None:
     cluster = probes.cluster
     await cluster.write("n1", "conf/settings", b"one")
     assert (
@@ -81,7 +81,7 @@ async def written_files_appear_in_the_home_directory(probes: Probes) -> None:
 
 
 @check("users", "commands")
-async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Probes) -> None:
+async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: ProbeClient) -> None:
     cluster = probes.cluster
     home = cluster.get_home_directory("n1")
     script = f"id -un; touch {home}/data/mine; stat -c %U {home}/data/mine {home}/data"
@@ -92,7 +92,7 @@ async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Pr
 
 
 @check("commands", name="a_program_that_goes_into_the_background_is_told_as_such")
-async def an_exit_record_mentions_background_processes(probes: Probes) -> None:
+async def an_exit_record_mentions_background_processes(probes: ProbeClient) -> None:
     """Check that when a program exits and leaves a background process behind, its `Exit` record mentions
     that.
     """
@@ -105,7 +105,7 @@ async def an_exit_record_mentions_background_processes(probes: Probes) -> None:
 
 
 @check()
-async def a_node_runs_one_process(probes: Probes) -> None:
+async def a_node_runs_one_process(probes: ProbeClient) -> None:
     await probes.start("n1")
     pid = await probes.ask("n1", "pid")
     await assert_raises(SetupError, probes.start("n1"))
@@ -113,14 +113,14 @@ async def a_node_runs_one_process(probes: Probes) -> None:
 
 
 @check()
-async def a_program_that_does_not_exist_is_an_error(probes: Probes) -> None:
+async def a_program_that_does_not_exist_is_an_error(probes: ProbeClient) -> None:
     await assert_raises(SetupError, probes.cluster.start("n1", ["/no/such/program"], {}))
     assert not probes.cluster.is_process_running("n1")
     await probes.start("n1")
 
 
 @check(name="stop_lets_the_process_end_itself")
-async def stop_lets_the_process_exit_gracefully(probes: Probes) -> None:
+async def stop_lets_the_process_exit_gracefully(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     await probes.cluster.stop("n1")
     assert not probes.cluster.is_process_running("n1")
@@ -131,7 +131,7 @@ async def stop_lets_the_process_exit_gracefully(probes: Probes) -> None:
 
 
 @check(name="stop_kills_what_does_not_end_itself")
-async def stop_kills_a_process_that_ignores_sigterm(probes: Probes) -> None:
+async def stop_kills_a_process_that_ignores_sigterm(probes: ProbeClient) -> None:
     await probes.start("n1", arguments=["stubborn"])
     await probes.cluster.stop("n1", timeout=suite.SILENCE_SECONDS)
     assert await probes.is_refusing_connections("n1")
@@ -140,7 +140,7 @@ async def stop_kills_a_process_that_ignores_sigterm(probes: Probes) -> None:
 
 
 @check(name="an_end_that_nobody_asked_for_is_reported_at_once")
-async def a_crash_is_reported_as_an_unexpected_exit(probes: Probes) -> None:
+async def a_crash_is_reported_as_an_unexpected_exit(probes: ProbeClient) -> None:
     """Check that a crash of a node's process is reported as an unexpected exit, with its status."""
     exits: asyncio.Queue[Exit] = asyncio.Queue()
     probes.cluster.on_exit(exits.put_nowait)
@@ -159,7 +159,7 @@ async def a_crash_is_reported_as_an_unexpected_exit(probes: Probes) -> None:
 
 
 @check("commands", name="a_command_runs_on_the_node_to_its_end")
-async def run_returns_the_commands_output_and_exit_code(probes: Probes) -> None:
+async def run_returns_the_commands_output_and_exit_code(probes: ProbeClient) -> None:
     script = "import sys; print('out'); print('err', file=sys.stderr); sys.exit(4)"
     python = probes.cluster.get_python_command("n1")
     completed = await probes.cluster.run("n1", [*python, "-S", "-c", script])
@@ -172,7 +172,7 @@ async def run_returns_the_commands_output_and_exit_code(probes: Probes) -> None:
 
 
 @check("commands")
-async def a_command_that_does_not_end_is_killed(probes: Probes) -> None:
+async def a_command_that_does_not_end_is_killed(probes: ProbeClient) -> None:
     await assert_raises(
         TimeoutError, probes.cluster.run("n1", ["sleep", "1000"], timeout=suite.SILENCE_SECONDS)
     )
@@ -180,7 +180,7 @@ async def a_command_that_does_not_end_is_killed(probes: Probes) -> None:
 
 
 @check()
-async def closing_ends_everything_and_may_be_repeated(probes: Probes) -> None:
+async def closing_ends_everything_and_may_be_repeated(probes: ProbeClient) -> None:
     await probes.start("n1")
     async with probes.open_connection("n1") as (reader, writer):
         await send_probe_request(reader, writer, "say", "last words")
@@ -192,7 +192,7 @@ async def closing_ends_everything_and_may_be_repeated(probes: Probes) -> None:
 
 
 @check("commands", name="closing_ends_what_processes_left_running")
-async def closing_the_cluster_kills_background_processes(probes: Probes) -> None:
+async def closing_the_cluster_kills_background_processes(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
@@ -202,7 +202,7 @@ async def closing_the_cluster_kills_background_processes(probes: Probes) -> None
 
 
 @check(name="a_world_does_what_it_says_and_refuses_the_rest")
-async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
+async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
     cluster = probes.cluster
     assert cluster.capabilities <= CAPABILITIES.keys()
     attempts: dict[str, Callable[[], Awaitable[None]]] = {
@@ -258,7 +258,7 @@ async def _arm_syscall_fault(cluster: Cluster, call: Call) -> None:
 
 
 @check("kill")
-async def a_killed_node_is_gone_when_kill_returns(probes: Probes) -> None:
+async def a_killed_node_is_gone_when_kill_returns(probes: ProbeClient) -> None:
     await probes.start()
     await probes.cluster.kill("n1")
     assert not probes.cluster.is_process_running("n1")
@@ -269,7 +269,7 @@ async def a_killed_node_is_gone_when_kill_returns(probes: Probes) -> None:
 
 
 @check("kill", "commands")
-async def kill_reaches_daemons_that_ignore_every_signal_they_can(probes: Probes) -> None:
+async def kill_reaches_daemons_that_ignore_every_signal_they_can(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "daemon")
     assert await probes.ask("n1", "pid", port=DAEMON_PORT)
@@ -278,7 +278,7 @@ async def kill_reaches_daemons_that_ignore_every_signal_they_can(probes: Probes)
 
 
 @check("kill", "commands")
-async def kill_catches_up_with_processes_that_keep_forking(probes: Probes) -> None:
+async def kill_catches_up_with_processes_that_keep_forking(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "run_away")
     await _await_more_forks(probes, 10)
@@ -288,7 +288,7 @@ async def kill_catches_up_with_processes_that_keep_forking(probes: Probes) -> No
     assert await _count_forks(probes) == forks
 
 
-async def _count_forks(probes: Probes) -> int:
+async def _count_forks(probes: ProbeClient) -> int:
     """Return how many times the test process on n1, which forks endlessly, has forked so far."""
     try:
         return len(await probes.cluster.read("n1", "data/hops"))
@@ -296,14 +296,14 @@ async def _count_forks(probes: Probes) -> int:
         return 0
 
 
-async def _await_more_forks(probes: Probes, forks: int) -> None:
+async def _await_more_forks(probes: ProbeClient, forks: int) -> None:
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
     while await _count_forks(probes) <= forks:
         assert asyncio.get_running_loop().time() < deadline, "the runaway process has stopped forking"
 
 
 @check("kill")
-async def data_survives_a_kill(probes: Probes) -> None:
+async def data_survives_a_kill(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "append", "kept")
     await probes.cluster.kill("n1")
@@ -312,7 +312,7 @@ async def data_survives_a_kill(probes: Probes) -> None:
 
 
 @check("kill")
-async def killing_a_node_where_nothing_runs_does_nothing(probes: Probes) -> None:
+async def killing_a_node_where_nothing_runs_does_nothing(probes: ProbeClient) -> None:
     await probes.cluster.kill("n1")
     await probes.cluster.stop("n1")
     assert probes.cluster.exits == []
@@ -322,7 +322,7 @@ async def killing_a_node_where_nothing_runs_does_nothing(probes: Probes) -> None
 
 
 @check("pause")
-async def a_paused_node_is_silent_and_answers_when_resumed(probes: Probes) -> None:
+async def a_paused_node_is_silent_and_answers_when_resumed(probes: ProbeClient) -> None:
     await probes.start()
     async with probes.open_connection("n1") as stream:
         await _assert_pause_delays_response(probes, stream)
@@ -330,7 +330,7 @@ async def a_paused_node_is_silent_and_answers_when_resumed(probes: Probes) -> No
 
 
 @check("pause", "commands")
-async def pause_and_resume_reach_daemons(probes: Probes) -> None:
+async def pause_and_resume_reach_daemons(probes: ProbeClient) -> None:
     await probes.start()
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
@@ -339,7 +339,7 @@ async def pause_and_resume_reach_daemons(probes: Probes) -> None:
 
 
 async def _assert_pause_delays_response(
-    probes: Probes, stream: tuple[asyncio.StreamReader, asyncio.StreamWriter]
+    probes: ProbeClient, stream: tuple[asyncio.StreamReader, asyncio.StreamWriter]
 ) -> None:
     await probes.cluster.pause("n1")
     assert probes.cluster.is_process_running("n1")
@@ -353,7 +353,7 @@ async def _assert_pause_delays_response(
 
 
 @check("pause", "commands")
-async def pause_holds_processes_that_keep_forking(probes: Probes) -> None:
+async def pause_holds_processes_that_keep_forking(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.ask("n1", "run_away")
     await _await_more_forks(probes, 10)
@@ -366,7 +366,7 @@ async def pause_holds_processes_that_keep_forking(probes: Probes) -> None:
 
 
 @check("pause")
-async def a_paused_node_can_be_paused_again_and_killed(probes: Probes) -> None:
+async def a_paused_node_can_be_paused_again_and_killed(probes: ProbeClient) -> None:
     await probes.start("n1")
     await probes.cluster.pause("n1")
     await probes.cluster.pause("n1")
@@ -376,7 +376,7 @@ async def a_paused_node_can_be_paused_again_and_killed(probes: Probes) -> None:
 
 
 @check("pause")
-async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
+async def pausing_a_node_where_nothing_runs_is_an_error(probes: ProbeClient) -> None:
     await assert_raises(InjectionError, probes.cluster.pause("n1"))
     await probes.cluster.resume("n1")
 
@@ -385,7 +385,7 @@ async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
 
 
 @check("few descriptors", "little memory", name="who_may_have_no_more_is_refused_it_until_there_is_plenty")
-async def memory_and_descriptor_limits_apply_until_removed(probes: Probes) -> None:
+async def memory_and_descriptor_limits_apply_until_removed(probes: ProbeClient) -> None:
     """Check that limits on memory and file descriptors make allocations and opens fail, until removed."""
     await probes.start("n1")
     async with probes.open_connection("n1") as stream:
@@ -399,7 +399,7 @@ async def memory_and_descriptor_limits_apply_until_removed(probes: Probes) -> No
 
 
 @check("little processor", "pause", name="who_has_little_of_the_processor_is_stopped_again_and_again")
-async def a_cpu_limit_throttles_the_process_until_removed(probes: Probes) -> None:
+async def a_cpu_limit_throttles_the_process_until_removed(probes: ProbeClient) -> None:
     """Check that a CPU limit stops and continues the process repeatedly, until it is removed."""
     await probes.start()
     await probes.cluster.apply_resource_limits("n1", ResourceLimits(processor=0.5))
@@ -418,7 +418,7 @@ async def a_cpu_limit_throttles_the_process_until_removed(probes: Probes) -> Non
     "kill",
     name="who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor",
 )
-async def a_cpu_limit_works_after_pause_kill_and_restart(probes: Probes) -> None:
+async def a_cpu_limit_works_after_pause_kill_and_restart(probes: ProbeClient) -> None:
     """Check that a CPU limit still works on a node that was paused, killed and restarted."""
     await probes.start("n1")
     await probes.cluster.pause("n1")
@@ -428,7 +428,7 @@ async def a_cpu_limit_works_after_pause_kill_and_restart(probes: Probes) -> None
     await _await_throttling(probes)
 
 
-async def _await_throttling(probes: Probes) -> None:
+async def _await_throttling(probes: ProbeClient) -> None:
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
         while await probes.ask("n1", "continuations") < 5:
             pass

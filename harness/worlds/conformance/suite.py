@@ -211,7 +211,7 @@ PROBE_ARGUMENTS = ("-S", "-c", PROBE)
 
 
 @dataclass(frozen=True)
-class Check:
+class ConformanceCheck:
     """A conformance test, which verifies that a world's clusters keep one guarantee of `Cluster`.
 
     Calling it, as in `await check(world, directory)`, opens a cluster, runs the test, and closes the cluster.
@@ -222,7 +222,7 @@ class Check:
     name: str
     needs: frozenset[str]
     """The capabilities that a world must have for this check to apply."""
-    body: Callable[[Probes], Awaitable[None]]
+    body: Callable[[ProbeClient], Awaitable[None]]
 
     @property
     def closes_cluster(self) -> bool:
@@ -235,7 +235,7 @@ class Check:
     async def __call__(self, world: World, directory: Path, probe: Sequence[str] | None = None) -> None:
         cluster = await world.open(NODES, directory, 0)
         try:
-            await self.body(Probes(cluster, probe))
+            await self.body(ProbeClient(cluster, probe))
         finally:
             await cluster.close()
 
@@ -243,35 +243,35 @@ class Check:
     closes = closes_cluster
 
 
-CHECKS: list[Check] = []
+CHECKS: list[ConformanceCheck] = []
 """All registered checks."""
 
 
-def list_applicable_checks(world: World, besides: Set[str] = frozenset()) -> list[Check]:
+def list_applicable_checks(world: World, besides: Set[str] = frozenset()) -> list[ConformanceCheck]:
     """Return the conformance checks that apply to the world, according to its capabilities.
 
     `besides` lists capabilities to assume in addition to `world.capabilities`. For a
-    `worlds.HostDependentWorld`, pass `world.detect_extra_capabilities()`. One of the checks verifies that the
-    world refuses the faults that it does not support.
+    `worlds.WorldWithHostSpecificCapabilities`, pass `world.detect_extra_capabilities()`. One of the checks
+    verifies that the world refuses the faults that it does not support.
     """
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
 
-def check(*needs: str, name: str | None = None) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
+def check(*needs: str, name: str | None = None) -> Callable[[Callable[[ProbeClient], Awaitable[None]]], None]:
     """Return a decorator that registers a check for worlds that have all the capabilities in `needs`.
 
     `name` is the check's public name, by default the function's. Users select and skip checks by that name,
     so a function that is renamed after a release passes its old name here.
     """
 
-    def register_check(body: Callable[[Probes], Awaitable[None]]) -> None:
+    def register_check(body: Callable[[ProbeClient], Awaitable[None]]) -> None:
         function_name = getattr(body, "__name__")  # noqa: B009 (Callable has no __name__)
-        CHECKS.append(Check(name or function_name, frozenset(needs), body))
+        CHECKS.append(ConformanceCheck(name or function_name, frozenset(needs), body))
 
     return register_check
 
 
-class Probes:
+class ProbeClient:
     """A client that starts the suite's test program (the probe) on a cluster's nodes, and sends it
     requests."""
 
@@ -420,3 +420,5 @@ async def assert_closed(reader: asyncio.StreamReader) -> None:
 
 # The names of earlier releases.
 checks_of = list_applicable_checks
+Check = ConformanceCheck
+Probes = ProbeClient

@@ -9,14 +9,14 @@ from typing import Any
 
 from splitbrain.harness.worlds import Skew, SyscallFaultCluster
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, Probes, check, send_probe_request
+from splitbrain.harness.worlds.conformance.suite import DAEMON_PORT, ProbeClient, check, send_probe_request
 from splitbrain.harness.worlds.file_calls import ANY_FILE, SyscallFault
 
 _ENDLESS_SECONDS = 600.0
 
 
 @check("write trap")
-async def a_held_write_blocks_only_its_thread_and_is_made_afterwards(probes: Probes) -> None:
+async def a_held_write_blocks_only_its_thread_and_is_made_afterwards(probes: ProbeClient) -> None:
     async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
         assert await probes.ask("n1", "write", "other ") is None
         assert await probes.ask("n1", "read") == "other " and not response.done()
@@ -28,7 +28,7 @@ async def a_held_write_blocks_only_its_thread_and_is_made_afterwards(probes: Pro
 
 
 @check("write trap")
-async def a_hold_ends_after_its_time(probes: Probes) -> None:
+async def a_hold_ends_after_its_time(probes: ProbeClient) -> None:
     await probes.start("n1")
     await _get_cluster(probes).arm_syscall_fault("n1", SyscallFault("write", ANY_FILE, 1, "hold", 0.1))
     began = asyncio.get_running_loop().time()
@@ -38,7 +38,7 @@ async def a_hold_ends_after_its_time(probes: Probes) -> None:
 
 
 @check("write trap")
-async def a_kill_after_a_hold_loses_the_held_write(probes: Probes) -> None:
+async def a_kill_after_a_hold_loses_the_held_write(probes: ProbeClient) -> None:
     async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold-kill", _ENDLESS_SECONDS)):
         assert await probes.ask("n1", "pid"), "the other threads must run on"
         outcome = await _get_cluster(probes).disarm_syscall_fault("n1")
@@ -49,7 +49,7 @@ async def a_kill_after_a_hold_loses_the_held_write(probes: Probes) -> None:
 
 
 @check("write trap", "commands")
-async def a_kill_at_the_third_write_keeps_two_and_reaches_daemons(probes: Probes) -> None:
+async def a_kill_at_the_third_write_keeps_two_and_reaches_daemons(probes: ProbeClient) -> None:
     await _get_cluster(probes).arm_syscall_fault("n1", SyscallFault("write", "kept", 3, "kill"))
     await probes.start("n1")
     await probes.ask("n1", "daemon")
@@ -64,7 +64,7 @@ async def a_kill_at_the_third_write_keeps_two_and_reaches_daemons(probes: Probes
 
 
 @check("write trap", "sync trap", "rename trap")
-async def only_the_chosen_call_on_the_chosen_file_fails(probes: Probes) -> None:
+async def only_the_chosen_call_on_the_chosen_file_fails(probes: ProbeClient) -> None:
     cluster = _get_cluster(probes)
     await probes.start("n1")
     await cluster.arm_syscall_fault("n1", SyscallFault("write", "kept", 2, "ENOSPC"))
@@ -83,7 +83,7 @@ async def only_the_chosen_call_on_the_chosen_file_fails(probes: Probes) -> None:
 
 
 @check("write trap", "kill")
-async def disarming_or_a_kill_removes_a_syscall_fault(probes: Probes) -> None:
+async def disarming_or_a_kill_removes_a_syscall_fault(probes: ProbeClient) -> None:
     cluster = _get_cluster(probes)
     await probes.start("n1", "n2")
     for node in ("n1", "n2"):
@@ -98,7 +98,7 @@ async def disarming_or_a_kill_removes_a_syscall_fault(probes: Probes) -> None:
 
 
 @check("write trap", "pause")
-async def a_node_with_a_held_call_can_be_paused(probes: Probes) -> None:
+async def a_node_with_a_held_call_can_be_paused(probes: ProbeClient) -> None:
     async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
         await probes.cluster.pause("n1")
         async with _send_request(probes, "pid") as pid:
@@ -110,7 +110,7 @@ async def a_node_with_a_held_call_can_be_paused(probes: Probes) -> None:
 
 
 @check("write trap", "clock offset")
-async def the_clock_of_a_node_with_a_syscall_fault_can_be_skewed(probes: Probes) -> None:
+async def the_clock_of_a_node_with_a_syscall_fault_can_be_skewed(probes: ProbeClient) -> None:
     async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
         await probes.cluster.set_clock("n1", Skew(offset=1000.0))
         assert await response is None
@@ -122,13 +122,13 @@ async def the_clock_of_a_node_with_a_syscall_fault_can_be_skewed(probes: Probes)
     assert skewed - right > 900
 
 
-def _get_cluster(probes: Probes) -> SyscallFaultCluster:
+def _get_cluster(probes: ProbeClient) -> SyscallFaultCluster:
     assert isinstance(probes.cluster, SyscallFaultCluster)
     return probes.cluster
 
 
 @asynccontextmanager
-async def _hold_append(probes: Probes, fault: SyscallFault) -> AsyncIterator[asyncio.Future[Any]]:
+async def _hold_append(probes: ProbeClient, fault: SyscallFault) -> AsyncIterator[asyncio.Future[Any]]:
     """Start n1, and make it append "held". Yield the future of the response once `fault` holds that write."""
     cluster = _get_cluster(probes)
     await probes.start("n1")
@@ -144,7 +144,7 @@ async def _hold_append(probes: Probes, fault: SyscallFault) -> AsyncIterator[asy
 
 
 @asynccontextmanager
-async def _send_request(probes: Probes, *request: str) -> AsyncIterator[asyncio.Future[Any]]:
+async def _send_request(probes: ProbeClient, *request: str) -> AsyncIterator[asyncio.Future[Any]]:
     """Send a request to n1, and yield the future of its response, which may never come."""
     async with probes.open_connection("n1") as stream:
         response = asyncio.ensure_future(send_probe_request(*stream, *request))

@@ -139,7 +139,7 @@ class AdoptedCluster(ContainerCluster):
     def _start_supervisor(self, node: str) -> HarnessTunnelEnd:
         command = self._own.build_module_command("supervisor", self._found[node].id)
         attached = self._engine.start_command(self._attached[HUB].container, command)
-        end, _ = self._await_greeting(attached, f"{self._make_resource_name(HUB)}, for {node},")
+        end, _ = self._await_first_message(attached, f"{self._make_resource_name(HUB)}, for {node},")
         return end
 
     async def close(self) -> None:

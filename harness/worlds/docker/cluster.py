@@ -67,8 +67,8 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 class Docker(metaclass=KeepsOldNames):
     """The `docker` world.
 
-    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstallingWorld`,
-    `HostDependentWorld`, `AdoptingWorld`, `TrafficShapingWorld` and `CleanableWorld`.
+    Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,
+    `WorldWithHostSpecificCapabilities`, `WorldWithExistingNodes`, `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "docker"
@@ -185,7 +185,7 @@ class Docker(metaclass=KeepsOldNames):
 
     def clean(self) -> Iterator[str]:
         with closing(Engine()) as engine:
-            yield from leftovers.clean(engine)
+            yield from leftovers.remove_leftovers(engine)
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
         return fast_loop.run(main)

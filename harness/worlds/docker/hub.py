@@ -39,9 +39,9 @@ from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import faults
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.links import netem, reset
-from splitbrain.harness.worlds.links.bridge import Bridge, Port, describe_traffic_shaper
+from splitbrain.harness.worlds.links.bridge import Bridge, BridgePort, describe_traffic_shaper
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
-from splitbrain.harness.worlds.links.switch import Switch
+from splitbrain.harness.worlds.links.switch import UserspaceSwitch
 from splitbrain.harness.worlds.node import framing, syscalls
 
 _TABLE = "splitbrain_"
@@ -70,13 +70,13 @@ def main() -> None:
         case [name]:
             os.makedirs(faults.DIRECTORY)
             LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
-            switch = Switch()
+            switch = UserspaceSwitch()
             framing.serve(
                 read_network_namespace_id(),
                 lambda control: _serve_then_undo_container_faults(control, name, switch),
             )
         case _:
-            switch = Switch()
+            switch = UserspaceSwitch()
             framing.serve(read_network_namespace_id(), lambda control: serve(control, switch))
 
 
@@ -85,7 +85,7 @@ def read_network_namespace_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text() + os.readlink("/proc/thread-self/ns/net")
 
 
-def serve(control: socket.socket, switch: Switch | None = None) -> None:
+def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None:
     """Handle the harness's requests to cut and shape links until it disconnects, then heal all links."""
     bridge: Bridge | None = None
     while message := _receive_request(control):
@@ -94,7 +94,7 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
             match request["op"]:
                 case "boot":
                     ports = [
-                        [Port(socket.if_indextoname(number), address) for number, address in node]
+                        [BridgePort(socket.if_indextoname(number), address) for number, address in node]
                         for node in request["ports"]
                     ]
                     bridge = Bridge(_TABLE + request["run"], ports, switch)
@@ -133,7 +133,7 @@ def _receive_request(control: socket.socket) -> bytes:
         return b""
 
 
-def _find_bridge_ports(pid: int) -> list[Port]:
+def _find_bridge_ports(pid: int) -> list[BridgePort]:
     """Return the bridge ports that connect the process `pid` to this machine's network bridges.
 
     Each port is one end of a veth pair. The other end is in the process's network namespace.
@@ -141,7 +141,7 @@ def _find_bridge_ports(pid: int) -> list[Port]:
     ends = Path(f"/proc/{pid}/root/sys/class/net").glob("*/iflink")
     here = {int(path.read_text()): path.with_name("address").read_text().strip() for path in ends}
     return [
-        Port(name, here[number])
+        BridgePort(name, here[number])
         for number, name in socket.if_nameindex()
         if number in here and _is_bridge_port(name)
     ]
@@ -152,7 +152,7 @@ def _is_bridge_port(interface: str) -> bool:
 
 
 def _serve_then_undo_container_faults(
-    control: socket.socket, name: str, switch: Switch | None = None
+    control: socket.socket, name: str, switch: UserspaceSwitch | None = None
 ) -> None:
     """Handle the harness's requests for a run on existing containers, and clean up when it disconnects.
 

@@ -90,8 +90,8 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
             with tempfile.TemporaryFile() as context:
                 with tarfile.open(fileobj=context, mode="w") as tar:
                     _add_text_file(tar, "Dockerfile", _OWN_DOCKERFILE)
-                    bundle.pack(tar, "programs", [*programs, *sorted(libraries)])
-                    bundle.pack(tar, "sources", sources)
+                    bundle.add_files_to_tar(tar, "programs", [*programs, *sorted(libraries)])
+                    bundle.add_files_to_tar(tar, "sources", sources)
                     for directory, mode in (("tmp", 0o1777), ("root", 0o700), ("home", 0o755)):
                         _add_directory(tar, f"programs/{directory}", mode)
                 _build_image(engine, name, context, report, labels={LOADER_LABEL: json.dumps(loading)})
@@ -119,7 +119,7 @@ def build_image_with_packages(
                 _add_text_file(
                     tar, "Dockerfile", f"FROM {base.name}\nCOPY libraries/ /\nCOPY site/ {site}/\n"
                 )
-                bundle.pack(
+                bundle.add_files_to_tar(
                     tar,
                     "libraries",
                     sorted(bundle.find_libraries([bundle.find_python_executable(), *paths])[1]),

@@ -27,7 +27,7 @@ _STARTING_SECONDS = 10.0
 """The longest time from the creation of a container to its start, on a busy machine."""
 
 
-def clean(engine: Engine) -> Iterator[str]:
+def remove_leftovers(engine: Engine) -> Iterator[str]:
     """Remove the containers, networks and firewall rules of killed runs, and yield a description of each.
 
     If no run is in progress, this also removes splitbrain's images that no container uses.

@@ -20,7 +20,7 @@ from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.control import Channel, encode_shapes, to_numbered_links
+from splitbrain.harness.worlds.real.control import ControlChannel, encode_shapes, to_numbered_links
 from splitbrain.harness.worlds.real.disk_faults import DiskFaultCluster
 from splitbrain.harness.worlds.real.threads import run_on_thread
 
@@ -47,7 +47,7 @@ class ContainerCluster(DiskFaultCluster):
         self._own = own
         self._attached: dict[str, AttachedStreams] = {}
         """The containers that this run created, by role."""
-        self._hub: Channel | None = None
+        self._hub: ControlChannel | None = None
         self._hub_network = ""
         """The identifier of the hub's network namespace, from its greeting."""
 
@@ -77,7 +77,9 @@ class ContainerCluster(DiskFaultCluster):
         end, self._hub_network = await run_on_thread(
             lambda: self._start_container(HUB, self._own.name, command, labels=labels or {}, host=host)
         )
-        self._hub = Channel(end.socket, "the hub of the docker world", lambda notice: None, lambda: None)
+        self._hub = ControlChannel(
+            end.socket, "the hub of the docker world", lambda notice: None, lambda: None
+        )
 
     async def _create_firewall_rules(self, ports: Sequence[Sequence[tuple[int, str]]]) -> None:
         """Have the hub create its nftables rules. `ports` lists each node's (bridge port index, MAC address)
@@ -95,11 +97,11 @@ class ContainerCluster(DiskFaultCluster):
     ) -> tuple[HarnessTunnelEnd, Any]:
         """Start one of the run's containers. Return the connection to it, and the first message that it
         sent."""
-        return self._await_greeting(
+        return self._await_first_message(
             self._start_and_attach(role, image, command, **settings), self._make_resource_name(role)
         )
 
-    def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessTunnelEnd, Any]:
+    def _await_first_message(self, attached: AttachedStreams, name: str) -> tuple[HarnessTunnelEnd, Any]:
         try:
             _, greeting = read_frame(attached.read)
         except EOFError:
@@ -145,7 +147,7 @@ class ContainerCluster(DiskFaultCluster):
         await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        encoded = encode_shapes(self._to_real_time(links), self._index)
+        encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._index)
         await self._send_request_to_hub({"op": "shape", "shapes": encoded})
 
     async def _reset_connections(

@@ -40,7 +40,7 @@ _UNREACHABLE = 255
 """The exit status of a command whose container is paused or stopped, as `ssh` has for an unreachable host."""
 
 
-class Refused(Exception):
+class RequestRejected(Exception):
     """An error for a request that cannot be fulfilled. Its message is sent as the response."""
 
 
@@ -58,7 +58,7 @@ def serve(control: socket.socket, container: _ContainerSupervisor) -> NoReturn:
             os._exit(0)
         try:
             container.handle_request(json.loads(message), fds)
-        except (Refused, EngineError, OSError) as error:
+        except (RequestRejected, EngineError, OSError) as error:
             container.send({"error": str(error)})
         else:
             container.send({"ok": True})
@@ -113,7 +113,7 @@ class _ContainerSupervisor:
                     self._engine.unpause(self._name)
                     self._note.clear()
             case op:
-                raise Refused(f"unknown request {op!r}")
+                raise RequestRejected(f"unknown request {op!r}")
 
     def _inspect_state(self) -> Any:
         return self._engine.inspect_container(self._name)["State"]
@@ -123,7 +123,7 @@ class _ContainerSupervisor:
     def _start_container(self, number: int, log: int) -> None:
         state = self._inspect_state()
         if self._asked and state["Running"]:
-            raise Refused(
+            raise RequestRejected(
                 "the harness had stopped it, and another tool has restarted it: turn that tool off during a "
                 "run"
             )
@@ -197,7 +197,7 @@ class _ContainerSupervisor:
         while not (state := self._engine.exec_inspect(exec_id))["Pid"] and state["ExitCode"] is None:
             time.sleep(_POLL_SECONDS)
         if not state["Pid"] and state["ExitCode"] in _CANNOT_START:
-            raise Refused(b"".join(data for _, data in output).decode(errors="replace").strip())
+            raise RequestRejected(b"".join(data for _, data in output).decode(errors="replace").strip())
         self._commands[request["id"]] = state["Pid"]
         outlets = {1: os.dup(fds[0]), 2: os.dup(fds[1])}
         threading.Thread(

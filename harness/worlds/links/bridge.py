@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.links import netem
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
-from splitbrain.harness.worlds.links.switch import Route, Switch
+from splitbrain.harness.worlds.links.switch import Route, UserspaceSwitch
 
 Link = tuple[int, int]
 """A directed link: the numbers of the sending and the receiving node."""
@@ -42,7 +42,7 @@ def describe_traffic_shaper() -> str:
     return "netem" if missing is None else f"splitbrain's own switch, since {missing}"
 
 
-class Port(NamedTuple):
+class BridgePort(NamedTuple):
     """The bridge port to which a node is attached."""
 
     name: str
@@ -53,7 +53,9 @@ class Port(NamedTuple):
 class Bridge:
     """The injector of network faults between the nodes on a Linux bridge. Nodes are identified by number."""
 
-    def __init__(self, table: str, ports: Sequence[Sequence[Port]], switch: Switch | None = None) -> None:
+    def __init__(
+        self, table: str, ports: Sequence[Sequence[BridgePort]], switch: UserspaceSwitch | None = None
+    ) -> None:
         """Install the nftables rules for network faults, in a new table named `table`.
 
         `ports` lists the bridge ports of each node. `switch` delays and drops packets if netem cannot; by
@@ -126,7 +128,7 @@ class Bridge:
         self._expected.add(node)
         self._apply_nftables_rules()
 
-    def set_ports(self, node: int, ports: Sequence[Port]) -> None:
+    def set_ports(self, node: int, ports: Sequence[BridgePort]) -> None:
         """Record the new ports of a node, and apply the current cuts and shapes to them."""
         self._ports[node] = ports
         self._known.update(port.name for port in ports)
@@ -176,7 +178,7 @@ class Bridge:
     def _update_switch(self) -> None:
         """Tell the user-space switch which links to delay or degrade. Links that are cut are left out."""
         if self._switch is None:
-            self._switch = Switch()
+            self._switch = UserspaceSwitch()
         cut = set(self._cut)
         self._switch.configure(
             [

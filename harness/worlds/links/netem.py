@@ -146,7 +146,7 @@ def _format_netem_arguments(shape: Shape) -> str:
 
     netem draws each impairment independently, so a packet may be both late and duplicated.
     """
-    if shape.is_gated:
+    if shape.is_held_or_trickling:
         raise OSError("netem cannot hold packets")
     limit, arguments = _PACKETS_MAX, f"loss {shape.lost:.4%} duplicate {shape.twice:.4%}"
     if shape.corrupted:

@@ -14,7 +14,7 @@ Rules
    corrupted gets its checksum computed here, so that the receiver detects the damage. If it is unsegmented,
    it is dropped.
 4. ARP is left to the bridge, as it is for cuts.
-5. A packet that is due on a held or trickling link waits at a gate (`links.message_gate`). It is delivered
+5. A packet that is due on a held or trickling link waits in a queue (`links.held_packets`). It is delivered
    before the request returns that cuts or opens its link.
 
 Each request is one line of JSON that replaces the whole configuration:
@@ -41,7 +41,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, NoReturn
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.links.message_gate import MessageGates
+from splitbrain.harness.worlds.links.held_packets import HeldPacketQueues
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
@@ -67,7 +67,7 @@ _ETHERNET_BYTES = 14
 _ETH_P_IP, _ETH_P_IPV6 = b"\x08\x00", b"\x86\xdd"
 
 
-class Switch:
+class UserspaceSwitch:
     """A handle on the child process that delays and drops packets when the kernel has no netem.
 
     The constructor forks, so call it before starting any threads.
@@ -140,7 +140,7 @@ class _PacketForwarder:
         self._waiting: list[tuple[float, int, _Link, bytes]] = []
         """A heap of the packets in flight, ordered by due time."""
         self._numbers = itertools.count()
-        self._gates = MessageGates[_Link](_HEADER_BYTES, _ETHERNET_BYTES)
+        self._held_packet_queues = HeldPacketQueues[_Link](_HEADER_BYTES, _ETHERNET_BYTES)
 
     def replace_configuration(self, configuration: Configuration) -> None:
         """Forward packets on the links in `configuration` from now on, with the loss and delay that it
@@ -159,7 +159,7 @@ class _PacketForwarder:
                 # Keep the model of an unchanged link, so that new packets do not overtake queued ones.
                 self._models[link] = (there if there.shape == model.shape else model), receiver
         shapes = {link: model.shape for link, (model, _) in self._models.items()}
-        for link, frame in self._gates.configure(shapes, time.monotonic()):
+        for link, frame in self._held_packet_queues.configure(shapes, time.monotonic()):
             self._send_frame(before[link][1], frame)
         wanted: dict[str, set[bytes]] = {}
         for link in self._models:
@@ -196,23 +196,26 @@ class _PacketForwarder:
             if model.shape.protocol and _parse_ip_protocol(frame) != PROTOCOLS[model.shape.protocol]:
                 continue
             for due, is_damaged in model.draw_arrivals(len(frame) - _HEADER_BYTES, now):
-                if is_damaged and model.shape.is_gated:
-                    continue  # the gate would repair its checksum
+                if is_damaged and model.shape.is_held_or_trickling:
+                    continue  # the queue would repair its checksum
                 carried = _corrupt_frame(frame) if is_damaged else frame
                 if carried is not None:
                     heapq.heappush(self._waiting, (due, next(self._numbers), link, carried))
 
     def seconds_until_next_packet(self) -> float | None:
-        due = min(self._waiting[0][0] if self._waiting else math.inf, self._gates.find_next_release_time())
+        due = min(
+            self._waiting[0][0] if self._waiting else math.inf,
+            self._held_packet_queues.find_next_release_time(),
+        )
         return max(0.0, due - time.monotonic()) if due < math.inf else None
 
     def deliver_due_packets(self) -> None:
         now = time.monotonic()
         while self._waiting and self._waiting[0][0] <= now:
             _, _, link, frame = heapq.heappop(self._waiting)
-            if link in self._models and not self._gates.try_to_hold_frame(link, frame, now):
+            if link in self._models and not self._held_packet_queues.try_to_hold_frame(link, frame, now):
                 self._send_frame(self._models[link][1], frame)
-        for link, frame in self._gates.release_due_frames(now):
+        for link, frame in self._held_packet_queues.release_due_frames(now):
             self._send_frame(self._models[link][1], frame)
 
     def _send_frame(self, port: str, frame: bytes) -> None:

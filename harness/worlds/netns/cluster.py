@@ -45,7 +45,12 @@ from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
-from splitbrain.harness.worlds.real.control import Channel, NodeHandle, encode_shapes, to_numbered_links
+from splitbrain.harness.worlds.real.control import (
+    ControlChannel,
+    NodeHandle,
+    encode_shapes,
+    to_numbered_links,
+)
 from splitbrain.harness.worlds.real.disk_faults import (
     CORRUPTION_CAPABILITIES,
     DISK_CAPABILITIES,
@@ -76,7 +81,8 @@ _LOG = "netns.log"
 class Netns(metaclass=KeepsOldNames):
     """The `netns` world.
 
-    Implements `World`, `OnDemandFeatureWorld`, `TrafficShapingWorld` and `HostDependentWorld`.
+    Implements `World`, `WorldWithLazyFaultSetup`, `TrafficShapingWorld` and
+    `WorldWithHostSpecificCapabilities`.
     """
 
     name = "netns"
@@ -213,13 +219,13 @@ class NetnsCluster(DiskFaultCluster):
             | (DISK_CAPABILITIES if disks else frozenset())
         )
         self._helper: subprocess.Popen[bytes] | None = None
-        self._hub: Channel | None = None
+        self._hub: ControlChannel | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
 
     async def _boot(self) -> None:
         pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in (None, *self.nodes)]
         (hub, *hosts), inner = zip(*pairs, strict=True)
-        self._hub = Channel(hub, "the hub of the netns world", lambda notice: None, lambda: None)
+        self._hub = ControlChannel(hub, "the hub of the netns world", lambda notice: None, lambda: None)
         self._hosts = {
             node: NodeHandle(node, host, self._handle_exit)
             for node, host in zip(self.nodes, hosts, strict=True)
@@ -309,7 +315,7 @@ class NetnsCluster(DiskFaultCluster):
         await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        encoded = encode_shapes(self._to_real_time(links), self._index)
+        encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._index)
         await self._send_request_to_hub({"op": "shape", "shapes": encoded})
 
     async def connect(

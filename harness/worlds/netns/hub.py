@@ -81,7 +81,7 @@ def main() -> None:
     control = socket.socket(fileno=int(sys.argv[1]))
     request = json.loads(control.recv(init.MESSAGE_BYTES_MAX))
     try:
-        hub = boot(request["parent"], request["nodes"], request["hosts"])
+        hub = create_nodes_and_hub(request["parent"], request["nodes"], request["hosts"])
     except UnsupportedError as error:
         control.send(json.dumps({"error": str(error)}).encode())
         sys.exit(1)
@@ -108,7 +108,7 @@ def _report_supported_features() -> NoReturn:
         for i, (inner, _) in enumerate(pairs)
     ]
     try:
-        boot(os.getppid(), nodes).bridge.cut([(0, 1)])
+        create_nodes_and_hub(os.getppid(), nodes).bridge.cut([(0, 1)])
     except UnsupportedError as error:
         print(error)  # noqa: T201 (stdout is this program's answer)
         sys.exit(1)
@@ -130,7 +130,7 @@ def _report_supported_features() -> NoReturn:
     sys.exit(0)
 
 
-def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hub:
+def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hub:
     """Create the namespaces and the nodes, and return the `Hub` that connects them.
 
     This forks, and returns only in the child, which is pid 1 of the new pid namespace. The parent waits for
@@ -315,14 +315,15 @@ def _enter_network_namespace(path: str) -> Iterator[None]:
         os.close(there)
 
 
-def _install_bridge_rules(nodes: int) -> Bridge:
+def _install_bridge_rules(node_count: int) -> Bridge:
     # Imported after the nodes were forked, which do not need it.
-    from splitbrain.harness.worlds.links.bridge import Bridge, Port
+    from splitbrain.harness.worlds.links.bridge import Bridge, BridgePort
     from splitbrain.harness.worlds.links.nft import NftablesError
 
     try:
         return Bridge(
-            "splitbrain", [[Port(_format_port_name(i), _make_mac_address(i))] for i in range(nodes)]
+            "splitbrain",
+            [[BridgePort(_format_port_name(i), _make_mac_address(i))] for i in range(node_count)],
         )
     except OSError as error:
         raise UnsupportedError(

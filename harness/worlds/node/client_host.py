@@ -10,7 +10,7 @@ Every message is a four-byte length followed by a pickle. Both ends belong to th
 system under test is ever unpickled. The requests are:
 
     [sys.path]                                    the first message; [] keeps this process's own path
-    ("speed", call, Speed)                        run faster from now on; precedes all clients
+    ("speed", call, ClusterTimeScale)             run faster from now on; precedes all clients
     ("make", call, client, pickled (factory, arguments))
     ("call", call, client, method, arguments, keywords)
     ("cancel", call)                              the caller has stopped waiting
@@ -38,7 +38,7 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 LENGTH_BYTES = 4
 CALL_BYTES = 8
@@ -188,7 +188,7 @@ class _ClientRegistry:
                 thread.stop()
 
 
-async def _set_speed(speed: Speed) -> None:
+async def _set_speed(speed: ClusterTimeScale) -> None:
     from splitbrain.harness.worlds.clocks import faster  # imported late: few runs need it
 
     faster.accelerate_own_process(speed)

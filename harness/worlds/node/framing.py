@@ -40,7 +40,7 @@ def read_frame(read: Callable[[int], bytes]) -> tuple[int, bytes]:
 # --- The harness's end -----------------------------------------------------------------------------------
 
 
-class Stream(Protocol):
+class BlockingByteStream(Protocol):
     """A blocking byte stream to the remote end, such as a container's stdin and stdout."""
 
     def read(self, count: int) -> bytes:
@@ -65,7 +65,7 @@ class HarnessTunnelEnd:
     the stream, and exit when either side closes.
     """
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: BlockingByteStream) -> None:
         self.socket, self._inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._stream = stream
         self._outputs: dict[int, int] = {}

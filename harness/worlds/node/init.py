@@ -22,7 +22,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "pause"} {"op": "resume"}  SIGSTOP and SIGCONT to all
     {"op": "starve", "scarcity": {...}}    apply resource limits (fields of `worlds.ResourceLimits`)
     {"op": "clock", "skew": {...}}    skew the wall clock (fields of `worlds.Skew`)
-    {"op": "speed", "speed": {...}}   run all future processes faster (fields of `skew.Speed`)
+    {"op": "speed", "speed": {...}}   run all future processes faster (fields of `skew.ClusterTimeScale`)
     {"op": "host time"}               returns the host's wall clock, in nanoseconds
     {"op": "time", "id": 7}           returns that process's wall clock and the host's, in nanoseconds
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
@@ -58,13 +58,13 @@ from splitbrain.harness.worlds import linux, resources
 from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.node.link_probe import LinkProbe
-from splitbrain.harness.worlds.skew import Skew, Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale, Skew
 
 if TYPE_CHECKING:
     from pwd import struct_passwd
 
-    from splitbrain.harness.worlds.clocks.faster import FastClock
-    from splitbrain.harness.worlds.clocks.node import Clock
+    from splitbrain.harness.worlds.clocks.faster import ClockSpeedUpTracer
+    from splitbrain.harness.worlds.clocks.node import ClockSkewController
     from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
 
 MESSAGE_BYTES_MAX = 1 << 20
@@ -109,7 +109,7 @@ class FaultHandler(Protocol):
         ...
 
 
-class Refused(Exception):
+class RequestRejected(Exception):
     """An error for a request that cannot be fulfilled. Its message is sent as the response."""
 
 
@@ -149,7 +149,7 @@ def serve(
                 node.exit()
             try:
                 result = node.handle_request(json.loads(message), fds)
-            except (Refused, OSError) as error:
+            except (RequestRejected, OSError) as error:
                 node.send({"error": str(error)})
             else:
                 node.send({"ok": True} if result is None else {"ok": True, "told": result})
@@ -167,8 +167,10 @@ class _InitProcess:
         self._faults = faults
         self._ids: dict[int, int] = {}  # pid -> request id, for spawned processes that are alive
         self._expected_exits: set[int] = set()  # pids whose exit was requested
-        self._clock: Clock | FastClock | None = None  # created by the first clock request
-        self._fast_clock: FastClock | None = None  # the same object, at a higher speed
+        self._clock: ClockSkewController | ClockSpeedUpTracer | None = (
+            None  # created by the first clock request
+        )
+        self._fast_clock: ClockSpeedUpTracer | None = None  # the same object, at a higher speed
         self._syscalls: SyscallSupervisor | None = None  # created by the first request that needs it
         self._limiter = resources.ResourceLimiter(self._signal_all)
 
@@ -231,7 +233,7 @@ class _InitProcess:
                 skew = Skew(**request["skew"])
                 self._call_with_skew_controller(lambda clock: clock.set_skew(skew))
             case "speed":
-                self._set_speed(Speed(**request["speed"]))
+                self._set_speed(ClusterTimeScale(**request["speed"]))
             case "host time":
                 return time.time_ns()
             case "time":
@@ -246,13 +248,13 @@ class _InitProcess:
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
             case "arm":
-                self._start_supervisor(request["watch"]).arm(SyscallFault(**request["fault"]))
+                self._get_or_start_syscall_supervisor(request["watch"]).arm(SyscallFault(**request["fault"]))
             case "disarm":
                 outcome = None if self._syscalls is None else self._syscalls.disarm()
                 self.reap_children()  # rule 3: the fault may have killed the node
                 return outcome
             case "file calls":
-                return [] if self._syscalls is None else self._syscalls.list_counts()
+                return [] if self._syscalls is None else self._syscalls.list_file_call_counts()
             case "probe port":
                 return self._link_probe.port
             case "send probes":
@@ -264,7 +266,7 @@ class _InitProcess:
                 self.reap_children()  # rule 3: a crash point may have triggered before it was cleared
                 return result
             case op:
-                raise Refused(f"unknown request {op!r}")
+                raise RequestRejected(f"unknown request {op!r}")
         return None
 
     def _spawn_process(self, request: dict[str, Any], fds: list[int]) -> None:
@@ -276,25 +278,29 @@ class _InitProcess:
         spawn: Spawn = spawn_forked if followed or serves or watch else _spawn
         if request["user"] is not None:
             spawn = partial(self._spawn_as, request["user"])
-        with self._start_supervisor(watch).filter_children() if watch else nullcontext():
+        with (
+            self._get_or_start_syscall_supervisor(watch).install_filter_in_children()
+            if watch
+            else nullcontext()
+        ):
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
         if self._clock is not None and followed:
             self._call_with_skew_controller(lambda clock: clock.trace_new_child(made))
 
-    def _start_supervisor(self, calls: list[str]) -> SyscallSupervisor:
+    def _get_or_start_syscall_supervisor(self, calls: list[str]) -> SyscallSupervisor:
         """Return the supervisor of system calls. The first request starts it, and decides what it watches."""
         from splitbrain.harness.worlds.node import syscalls  # imported late: few nodes need it
 
         if self._syscalls is None:
             if (why := syscalls.explain_why_unavailable()) is not None:
-                raise Refused(why)
+                raise RequestRejected(why)
             self._syscalls = syscalls.SyscallSupervisor(os.path.join(os.getcwd(), "data"), calls)
         return self._syscalls
 
     @property
     def _was_killed_at_syscall(self) -> bool:
-        return self._syscalls is not None and self._syscalls.has_killed
+        return self._syscalls is not None and self._syscalls.has_killed_node
 
     @cached_property
     def _link_probe(self) -> LinkProbe:
@@ -312,7 +318,8 @@ class _InitProcess:
         return "T" in states if states and not self._was_killed_at_syscall else None
 
     def _list_thread_states(self) -> Iterator[tuple[str, str, str]]:
-        """Yield each thread's pid, name and state. A stop for the `FastClock` counts as running (R)."""
+        """Yield each thread's pid, name and state. A stop for the `ClockSpeedUpTracer` counts as running
+        (R)."""
         if self._fast_clock is None:
             yield from _list_threads()
             return
@@ -330,28 +337,30 @@ class _InitProcess:
         while waiting := [(name, state) for _, name, state in self._list_thread_states() if not done(state)]:
             if time.monotonic() > deadline:
                 names = ", ".join(f"{thread} (state {state})" for thread, state in waiting)
-                raise Refused(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
+                raise RequestRejected(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
             time.sleep(0.0002)
 
-    def _set_speed(self, speed: Speed) -> None:
+    def _set_speed(self, speed: ClusterTimeScale) -> None:
         from splitbrain.harness.worlds.clocks import faster  # imported late: few nodes need it
 
         if self._clock is not None or self._ids:
-            raise Refused("the speed must be set before the node's first process and clock fault")
+            raise RequestRejected("the speed must be set before the node's first process and clock fault")
         if (why := faster.explain_why_unavailable()) is not None:
-            raise Refused(why)
-        self._clock = self._fast_clock = faster.FastClock(speed)
+            raise RequestRejected(why)
+        self._clock = self._fast_clock = faster.ClockSpeedUpTracer(speed)
         self._fast_clock.trace_forked_children()
 
-    def _call_with_skew_controller(self, action: Callable[[Clock | FastClock], _Result]) -> _Result:
+    def _call_with_skew_controller(
+        self, action: Callable[[ClockSkewController | ClockSpeedUpTracer], _Result]
+    ) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:
-            self._clock = node.Clock()
+            self._clock = node.ClockSkewController()
         try:
             return action(self._clock)
         except vdso.ClockUnsupported as error:
-            raise Refused(str(error)) from error
+            raise RequestRejected(str(error)) from error
 
     def reap_children(self) -> None:
         """Reap all child processes that have exited.
@@ -363,9 +372,9 @@ class _InitProcess:
             pass
         if self._fast_clock is not None:
             self._fast_clock.resume_stopped_threads()
-        if self._syscalls is not None and self._syscalls.has_killed:
+        if self._syscalls is not None and self._syscalls.has_killed_node:
             self._kill_all()
-            self._syscalls.clear_has_killed()
+            self._syscalls.clear_has_killed_node()
         if self._faults is not None and self._faults.has_no_power:
             self._kill_all()
             for step in ("abort", "lose"):
@@ -408,7 +417,9 @@ class _InitProcess:
 
     def _signal_all(self, signum: signal.Signals) -> None:
         if os.getpid() != 1:
-            raise Refused("this process has no pid namespace of its own: it would signal the whole machine")
+            raise RequestRejected(
+                "this process has no pid namespace of its own: it would signal the whole machine"
+            )
         try:
             os.kill(-1, signum)
         except ProcessLookupError:
@@ -484,7 +495,7 @@ def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fd
     try:
         ids = pwd.getpwnam(user)
     except KeyError:
-        raise Refused(f"there is no user {user!r} on this machine") from None
+        raise RequestRejected(f"there is no user {user!r} on this machine") from None
 
     def switch_user() -> None:
         uid, gid = os.geteuid(), os.getegid()
@@ -506,7 +517,7 @@ def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str]
     try:
         ids = pwd.getpwnam(user)
     except KeyError:
-        raise Refused(f"there is no user {user!r} on the node") from None
+        raise RequestRejected(f"there is no user {user!r} on the node") from None
     child = os.fork()  # the init may have to serve the FUSE file system meanwhile
     if child == 0:
         for directory, subdirectories, files in os.walk("."):

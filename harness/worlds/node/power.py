@@ -29,7 +29,7 @@ from contextlib import suppress
 from typing import Any
 
 from splitbrain.harness.worlds.disk.mount import Disk
-from splitbrain.harness.worlds.node.init import Refused
+from splitbrain.harness.worlds.node.init import RequestRejected
 
 POWER_CUT_STEPS = ("unplug", "pause", "abort", "kill", "lose")
 
@@ -78,7 +78,7 @@ class PowerAndDiskFaults:
             case "trap":
                 self._disk.set_crash_point(request["step"], self._cut_power_now)
             case op:
-                raise Refused(f"unknown request {op!r}")
+                raise RequestRejected(f"unknown request {op!r}")
         return None
 
     def _cut_power_now(self) -> None:

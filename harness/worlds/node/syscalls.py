@@ -149,7 +149,7 @@ class SyscallSupervisor:
     # --- For the init's main thread
 
     @contextmanager
-    def filter_children(self) -> Iterator[None]:
+    def install_filter_in_children(self) -> Iterator[None]:
         """Install the filter in each process that is forked during the block, and count a new start-up."""
         with self._lock:
             self._startup_ends, self._has_killed = None, False
@@ -167,26 +167,26 @@ class SyscallSupervisor:
             os.close(listener)
 
     @property
-    def has_killed(self) -> bool:
-        """Whether the fault has killed the node, and `clear_has_killed` has not been called since."""
+    def has_killed_node(self) -> bool:
+        """Whether the fault has killed the node, and `clear_has_killed_node` has not been called since."""
         with self._lock:
             return self._has_killed
 
-    def clear_has_killed(self) -> None:
+    def clear_has_killed_node(self) -> None:
         with self._lock:
             self._has_killed = False
 
     def arm(self, fault: SyscallFault) -> None:
         """Replace the node's fault. It stays armed until it fires, also across a start of the node."""
         with self._lock:
-            self._end_hold()
+            self._release_held_call()
             self._fault, self._calls_left, self._outcome = fault, fault.ordinal, None
             self._armed_at = time.monotonic()
 
     def disarm(self) -> dict[str, Any] | None:
         """End the latest fault, and return what it did (`worlds.SyscallFaultCluster`), or None."""
         with self._lock:
-            self._end_hold()
+            self._release_held_call()
             self._fault = None
             return self._outcome
 
@@ -196,9 +196,9 @@ class SyscallSupervisor:
         A held thread can be neither stopped nor traced.
         """
         with self._lock:
-            self._end_hold()
+            self._release_held_call()
 
-    def list_counts(self) -> list[FileCallCount]:
+    def list_file_call_counts(self) -> list[FileCallCount]:
         with self._lock:
             return [FileCallCount(*key, *counts) for key, counts in sorted(self._counts.items())]
 
@@ -226,11 +226,11 @@ class SyscallSupervisor:
             if fd == self._from_children.fileno():
                 poll.register(self._receive_listener(), select.POLLIN)
             elif events & select.POLLIN:
-                self._answer_next_call(fd)
+                self._handle_next_notification(fd)
             elif events & select.POLLHUP:  # the last process with this filter is gone
                 with self._lock:
                     if self._held is not None and self._held.listener == fd:
-                        self._end_hold()
+                        self._release_held_call()
                 poll.unregister(fd)
                 os.close(fd)
 
@@ -241,7 +241,7 @@ class SyscallSupervisor:
             fcntl.ioctl(listener, _SET_FLAGS, _SYNC_WAKE_UP)
         return listener
 
-    def _answer_next_call(self, listener: int) -> None:
+    def _handle_next_notification(self, listener: int) -> None:
         received = bytearray(_NOTIFICATION.size)
         try:
             fcntl.ioctl(listener, _RECEIVE, received)
@@ -251,12 +251,12 @@ class SyscallSupervisor:
         syscall = _SYSCALLS[number]
         path = self._find_data_file(thread, syscall, arguments)
         if path is None:
-            _respond(listener, notification)
+            _resume_or_fail_call(listener, notification)
             return
         with self._lock:
             fault = self._count_call(syscall.call, _classify_file(path))
             if fault is None:
-                _respond(listener, notification)
+                _resume_or_fail_call(listener, notification)
                 return
             now = time.monotonic()
             self._outcome = {"syscall": syscall.name, "path": path, "after": round(now - self._armed_at, 6)}
@@ -265,7 +265,7 @@ class SyscallSupervisor:
             elif fault.action == "kill":
                 self._kill_node()
             else:
-                _respond(listener, notification, getattr(errno, fault.action))
+                _resume_or_fail_call(listener, notification, getattr(errno, fault.action))
 
     def _find_data_file(self, thread: int, syscall: _Syscall, arguments: Sequence[int]) -> str | None:
         """Return the call's file relative to the data directory, or None if it is elsewhere or is no file."""
@@ -301,15 +301,15 @@ class SyscallSupervisor:
         self._fault = None
         return fault
 
-    def _end_hold(self) -> None:
+    def _release_held_call(self) -> None:
         held, self._held = self._held, None
         if held is None:
             return
         assert self._outcome is not None
         self._outcome["held"] = round(time.monotonic() - held.since, 6)
         if held.fault.action == "hold":
-            _respond(held.listener, held.notification)
-        elif _is_waiting(held):
+            _resume_or_fail_call(held.listener, held.notification)
+        elif _is_call_still_held(held):
             self._kill_node()
 
     def _kill_node(self) -> None:
@@ -319,7 +319,7 @@ class SyscallSupervisor:
             os.kill(-1, signal.SIGKILL)
 
 
-def _respond(listener: int, notification: int, error: int = 0) -> None:
+def _resume_or_fail_call(listener: int, notification: int, error: int = 0) -> None:
     """Let a waiting call go on, or make it fail with `error` unless that is 0."""
     response = _RESPONSE.pack(notification, 0, -error, 0 if error else _CONTINUE)
     while True:
@@ -332,7 +332,7 @@ def _respond(listener: int, notification: int, error: int = 0) -> None:
         return
 
 
-def _is_waiting(held: _HeldCall) -> bool:
+def _is_call_still_held(held: _HeldCall) -> bool:
     try:
         fcntl.ioctl(held.listener, _IS_VALID, struct.pack("Q", held.notification))
     except FileNotFoundError:

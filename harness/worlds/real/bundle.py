@@ -120,7 +120,7 @@ def compute_fingerprint(files: Iterable[str]) -> str:
     return digest.hexdigest()[:12]
 
 
-def pack(tar: tarfile.TarFile, directory: str, files: Iterable[str]) -> None:
+def add_files_to_tar(tar: tarfile.TarFile, directory: str, files: Iterable[str]) -> None:
     """Add the files to the archive under `directory`, with all directories and symlinks that lead to them."""
     added: set[str] = set()
     for file in files:

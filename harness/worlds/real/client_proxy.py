@@ -20,7 +20,7 @@ from splitbrain._compat.renamed import CLIENT_METHODS
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 MODULE = "splitbrain.harness.worlds.node.client_host"
 """The module that is run inside the network, with a socket's descriptor as its argument."""
@@ -60,7 +60,7 @@ class ClientHost:
         """
         return cls(*await asyncio.open_connection(sock=sock), log, sys.path if path is None else path)
 
-    async def set_speed(self, speed: Speed) -> None:
+    async def set_speed(self, speed: ClusterTimeScale) -> None:
         """Make the clients' clocks and timeouts run at the cluster's speed. Raises SetupError."""
         try:
             await self._send_and_await_response("speed", speed)

@@ -27,7 +27,7 @@ from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.resources import ResourceLimits
-from splitbrain.harness.worlds.skew import NORMAL_SPEED, Speed
+from splitbrain.harness.worlds.skew import NORMAL_SPEED, ClusterTimeScale
 
 CLOCK_CAPABILITIES = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
 """The clock capabilities of nodes with an init, if the kernel allows tracing (`worlds.clocks`)."""
@@ -64,7 +64,7 @@ class RealCluster(ABC):
         self._nodes_with_syscall_fault: set[str] = set()
         self._log_timer: asyncio.TimerHandle | None = None
         self._speed = NORMAL_SPEED
-        self._node_speeds: dict[str | None, Speed] = {}
+        self._node_speeds: dict[str | None, ClusterTimeScale] = {}
         """The same speed, relative to the clock of each node's host."""
 
     def get_log_path(self, node: str) -> Path:
@@ -103,11 +103,11 @@ class RealCluster(ABC):
         return self._hosts[node].is_running
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
-        await self._abandon_syscall_fault(node)
+        await self._disarm_syscall_fault_if_armed(node)
         await self._hosts[node].stop(timeout)
 
     async def kill(self, node: str) -> None:
-        await self._abandon_syscall_fault(node)
+        await self._disarm_syscall_fault_if_armed(node)
         await self._hosts[node].request({"op": "kill"})
 
     async def pause(self, node: str) -> None:
@@ -133,8 +133,9 @@ class RealCluster(ABC):
             raise make_unsupported_error(self, "clock reading")
         return await self._hosts[node].read_clock_offset()
 
-    async def set_speed(self, speed: Speed) -> None:
-        """Run all future processes and clients at `speed`. Implements `fast_loop.FastCluster`."""
+    async def set_speed(self, speed: ClusterTimeScale) -> None:
+        """Run all future processes and clients at `speed`. Implements
+        `fast_loop.ClusterWithAdjustableSpeed`."""
 
         async def set_node_speed(node: str, host: NodeHandle) -> None:
             try:
@@ -148,7 +149,7 @@ class RealCluster(ABC):
         await asyncio.gather(*(set_node_speed(node, host) for node, host in self._hosts.items()))
         self._speed = speed
 
-    def _to_real_time(self, links: Mapping[Link, Shape]) -> Mapping[Link, Shape]:
+    def _scale_shapes_to_real_time(self, links: Mapping[Link, Shape]) -> Mapping[Link, Shape]:
         """Convert the delays and rates of links from the cluster's time to the kernel's."""
         return {link: shape.speed_up(self._speed.factor) for link, shape in links.items()}
 
@@ -201,7 +202,7 @@ class RealCluster(ABC):
     def has_syscall_fault(self, node: str) -> bool:
         return node in self._nodes_with_syscall_fault
 
-    async def _abandon_syscall_fault(self, node: str) -> None:
+    async def _disarm_syscall_fault_if_armed(self, node: str) -> None:
         if self.has_syscall_fault(node):
             await self.disarm_syscall_fault(node)
 

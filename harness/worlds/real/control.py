@@ -1,4 +1,4 @@
-"""The harness's end of the control sockets: a `Channel` to the hub, and a `NodeHandle` for each node.
+"""The harness's end of the control sockets: a `ControlChannel` to the hub, and a `NodeHandle` for each node.
 
 `netns.hub` and `node.init` define the messages. The `docker` and `ssh` worlds tunnel them (`node.framing`).
 Peers respond in request order, so a response, and any file descriptor that comes with it, belongs to the
@@ -33,7 +33,7 @@ class RequestTimeout(InjectionError):
     """A timeout of a control request. The request may have taken effect, or may do so later."""
 
 
-class Channel:
+class ControlChannel:
     """A control connection on which the harness sends requests, and gets their responses in order.
 
     The peer may also send unsolicited notices, such as that a process has exited. The channel owns `sock`, a
@@ -170,7 +170,7 @@ class NodeHandle:
         self._main: int | None = None
         self._closing = False
         self._killings: set[asyncio.Task[list[int]]] = set()
-        self._channel = Channel(
+        self._channel = ControlChannel(
             sock, f"the init of {node}", self._handle_exit_notice, self._handle_disconnect
         )
 

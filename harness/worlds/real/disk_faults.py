@@ -47,7 +47,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             await super().power_off(node)
         if self.is_process_running(node):
             await self.clear_crash_points(node)
-            await self._abandon_syscall_fault(node)
+            await self._disarm_syscall_fault_if_armed(node)
             for step in POWER_CUT_STEPS:
                 await self._hosts[node].request({"op": step})
 

@@ -53,7 +53,7 @@ from splitbrain.harness.worlds.sim.output import LogFile, LogWriter
 from splitbrain.harness.worlds.sim.process import ExceptionContext, Process, make_harness_context
 from splitbrain.harness.worlds.sim.programs import (
     InvariantChecker,
-    Ports,
+    ProcessInterfaces,
     Program,
     StepRecorder,
     load_program,
@@ -220,7 +220,9 @@ class SimCluster(metaclass=KeepsOldNames):
             at.watch.on_process_start(node, program)
             process.observer = self._make_invariant_callback(node, at.watch)
         assert process.network is not None
-        ports = Ports(at.clock, at.disk.make_process_view(process), process.network, process.random)
+        ports = ProcessInterfaces(
+            at.clock, at.disk.make_process_view(process), process.network, process.random
+        )
         self._loop.start(process, self._run_program(process, program, ports))
         if self.violation is not None:
             self._loop.pause(process)
@@ -242,7 +244,7 @@ class SimCluster(metaclass=KeepsOldNames):
         process.ended = lambda status: self._end_process(node, status, expected=process.stopping)
         return process
 
-    async def _run_program(self, process: Process, program: Program, ports: Ports) -> None:
+    async def _run_program(self, process: Process, program: Program, ports: ProcessInterfaces) -> None:
         """Run the program as the process's main task, and exit the process with its result."""
         try:
             code: object = await program(ports)

@@ -53,7 +53,7 @@ SLOW = Shape(late=0.5, delay_ms_max=400.0)
 
 
 @dataclass(frozen=True, slots=True)
-class _Change:
+class _FileChange:
     """One modification of a file."""
 
     kind: Literal["append", "replace", "truncate", "remove"]
@@ -69,12 +69,12 @@ class _File:
     """The contents that processes see, or None if they see no file."""
     durable: bytearray | None = None
     """The durable contents, or None if the file does not durably exist."""
-    changes: list[_Change] = field(default_factory=list)
+    changes: list[_FileChange] = field(default_factory=list)
     """The unsynced changes that turn `durable` into `content`, in order."""
     synced: int = 0
     """The number of changes that have become durable so far."""
 
-    def apply(self, change: _Change) -> None:
+    def apply(self, change: _FileChange) -> None:
         self.content = _apply_change(self.content, change)
         self.changes.append(change)
 
@@ -112,11 +112,11 @@ class Disk:
         self._place = f"{node} sync"
         self._syncs = 0
         self._files: dict[str, _File] = {}
-        self._replacing: dict[str, _Change] = {}
+        self._replacing: dict[str, _FileChange] = {}
         """The replacements in progress, by file name. Each may or may not have taken effect."""
 
-    def make_process_view(self, process: Process) -> ProcessDisk:
-        return ProcessDisk(self, process)
+    def make_process_view(self, process: Process) -> ProcessDiskView:
+        return ProcessDiskView(self, process)
 
     # --- What processes do
 
@@ -132,19 +132,19 @@ class Disk:
         self._check_writable(name)
         file = self._files.setdefault(_check_file_name(name), _File())
         if self.condition == "full" and data:
-            file.apply(_Change("append", bytes(data[: self._draw_integer_below(len(data))])))
+            file.apply(_FileChange("append", bytes(data[: self._draw_integer_below(len(data))])))
             raise _make_os_error(errno.ENOSPC, name)
-        file.apply(_Change("append", bytes(data)))
+        file.apply(_FileChange("append", bytes(data)))
 
     def truncate(self, name: str, size: int) -> None:
         self._get_content(name)
         self._check_writable(name)
-        self._files[name].apply(_Change("truncate", size=size))
+        self._files[name].apply(_FileChange("truncate", size=size))
 
     def remove(self, name: str) -> None:
         self._get_content(name)
         self._check_writable(name)
-        self._files[name].apply(_Change("remove"))
+        self._files[name].apply(_FileChange("remove"))
 
     async def sync(self, name: str) -> None:
         self._get_content(name)
@@ -163,7 +163,7 @@ class Disk:
         self._check_writable(name)
         if self.condition == "full":
             raise _make_os_error(errno.ENOSPC, _check_file_name(name))
-        change = _Change("replace", bytes(data))
+        change = _FileChange("replace", bytes(data))
         self._replacing[_check_file_name(name)] = change
         self._report_write_step("written", name, [change])
         await self._await_sync_latency()
@@ -187,7 +187,7 @@ class Disk:
             raise _make_os_error(errno.ENOENT, name)
         return file.content
 
-    def _report_write_step(self, step: CrashStep, name: str, changes: list[_Change]) -> None:
+    def _report_write_step(self, step: CrashStep, name: str, changes: list[_FileChange]) -> None:
         if self.on_step is not None:
             self.on_step(step, name, b"".join(change.data for change in changes))
 
@@ -320,7 +320,7 @@ class Disk:
         return self._random.draw_integer_below(limit, self._loop.now_ns << 16 | draws & 0xFFFF)
 
 
-def _apply_change(content: bytearray | None, change: _Change) -> bytearray | None:
+def _apply_change(content: bytearray | None, change: _FileChange) -> bytearray | None:
     """Return the file's contents after a change. May modify `content` in place."""
     if change.kind == "remove":
         return None
@@ -349,7 +349,7 @@ def _make_os_error(number: int, name: str) -> OSError:
     return OSError(number, os.strerror(number), name)
 
 
-class ProcessDisk:
+class ProcessDiskView:
     """One process's access to its node's disk. After the process has died, its writes have no effect."""
 
     def __init__(self, disk: Disk, process: Process) -> None:

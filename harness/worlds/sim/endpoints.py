@@ -24,7 +24,7 @@ _IGNORED_OPTIONS = frozenset(
 """The options that are accepted because they make no difference in a simulation."""
 
 
-class EndpointsLoopBase(asyncio.BaseEventLoop):
+class NetworkingEventLoopBase(asyncio.BaseEventLoop):
     """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
     def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
@@ -120,7 +120,7 @@ _REFUSED = {
 
 
 def _make_refusing_method(name: str, use: str) -> Callable[..., NoReturn]:
-    def raise_not_simulated(self: EndpointsLoopBase, *args: Any, **kwargs: Any) -> NoReturn:
+    def raise_not_simulated(self: NetworkingEventLoopBase, *args: Any, **kwargs: Any) -> NoReturn:
         raise self.refuse_unsimulated_call(f"loop.{name}", use)
 
     return raise_not_simulated
@@ -128,7 +128,7 @@ def _make_refusing_method(name: str, use: str) -> Callable[..., NoReturn]:
 
 for _use, _names in _REFUSED.items():
     for _name in _names:
-        setattr(EndpointsLoopBase, _name, _make_refusing_method(_name, _use))
+        setattr(NetworkingEventLoopBase, _name, _make_refusing_method(_name, _use))
 
 
 class Server(asyncio.AbstractServer):

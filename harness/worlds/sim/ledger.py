@@ -27,7 +27,7 @@ from typing import Protocol, runtime_checkable
 import msgspec
 
 from splitbrain.harness.history import Op
-from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
+from splitbrain.harness.worlds.attempts import ATTEMPT, OperationAttempt
 
 INVARIANT = "Failed Operations Have No Effect"
 
@@ -55,7 +55,7 @@ class _TrackedWrite:
     """
 
     requests: int = 0
-    attempts: list[Attempt] = field(default_factory=list)
+    attempts: list[OperationAttempt] = field(default_factory=list)
     effects: dict[Hashable, str] = field(default_factory=dict)
     """The description of each effect, as it was first seen."""
 

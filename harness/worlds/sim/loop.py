@@ -43,7 +43,7 @@ import msgspec
 
 from splitbrain.harness.worlds import WorldError
 from splitbrain.harness.worlds.sim import reaper
-from splitbrain.harness.worlds.sim.endpoints import EndpointsLoopBase
+from splitbrain.harness.worlds.sim.endpoints import NetworkingEventLoopBase
 from splitbrain.harness.worlds.sim.process import (
     CURRENT,
     ExceptionContext,
@@ -140,7 +140,7 @@ class Future(asyncio.Future[_Result]):
         return self._number
 
 
-class SimulatedLoop(EndpointsLoopBase):
+class SimulatedLoop(NetworkingEventLoopBase):
     """The event loop of one simulation. Start it with `run`."""
 
     def __init__(self) -> None:

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from splitbrain.harness.worlds.sim.programs import Ports
+from splitbrain.harness.worlds.sim.programs import ProcessInterfaces
 
 ARGV = (sys.executable, "-m", "splitbrain.harness.worlds.sim.probe")
 """The command line that starts the probe."""
@@ -37,7 +37,7 @@ class Probe(asyncio.DatagramProtocol):
     def __init__(self, stubborn: bool, environment: dict[str, str]) -> None:
         self._stubborn = stubborn
         self._environment = environment
-        self._ports: Ports
+        self._ports: ProcessInterfaces
         self._datagrams: Any = None
         self._received: Counter[str] = Counter()
         self._streams: dict[str, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = {}
@@ -58,7 +58,7 @@ class Probe(asyncio.DatagramProtocol):
             "time_exchanges": self._measure_round_trips,
         }
 
-    async def __call__(self, ports: Ports) -> int:
+    async def __call__(self, ports: ProcessInterfaces) -> int:
         self._ports = ports
         asked = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)

@@ -29,7 +29,7 @@ which is called once for all programs of that type in a cluster. The `InvariantC
 after every step of their processes. If it is a `ledger.WriteReporter`, failed operations are also checked for
 effects.
 
-`ports` has the attributes of `Ports`. The program uses asyncio for everything else.
+`ports` has the attributes of `ProcessInterfaces`. The program uses asyncio for everything else.
 
 For both kinds, an uncaught exception with an integer `code` exits with that code. Any other is a crash.
 """
@@ -54,7 +54,7 @@ from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.clock import Clock
-from splitbrain.harness.worlds.sim.disk import ProcessDisk
+from splitbrain.harness.worlds.sim.disk import ProcessDiskView
 from splitbrain.harness.worlds.sim.network import ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process, get_current_process
 from splitbrain.harness.worlds.sim.sandbox import AsyncioRunCalled
@@ -64,13 +64,13 @@ NOTHING_RUN_EXIT_CODE = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Ports:
+class ProcessInterfaces:
     """A simulated process's interfaces to the outside: its clock, disk, network and random generator."""
 
     clock: Clock
     """The node's clock: `monotonic_ns()`, `wall_ns()`, `call_at(when_ns, callback)`, `await
     sleep(duration_ns)`."""
-    disk: ProcessDisk
+    disk: ProcessDiskView
     """The node's disk: `list_file_names()`, `read`, `append`, `truncate`, `remove`, `await sync`,
     `await replace`."""
     network: ProcessNetwork
@@ -83,7 +83,7 @@ class Program(Protocol):
     """A program that is configured and ready to run as one simulated process."""
 
     async def __call__(self, ports: Any) -> int:
-        """Run the process on the given `Ports`, and return its exit code."""
+        """Run the process on the given `ProcessInterfaces`, and return its exit code."""
         ...
 
 
@@ -134,7 +134,7 @@ class ScriptProgram:
         self._code = code
         self._package = package
 
-    async def __call__(self, ports: Ports) -> int:
+    async def __call__(self, ports: ProcessInterfaces) -> int:
         process = get_current_process()
         assert process is not None
         main = self._execute_until_asyncio_run(process)
@@ -273,3 +273,4 @@ def _add_script_directory_to_path(path: Path) -> Iterator[None]:
 
 # The names of earlier releases.
 Watch = InvariantChecker
+Ports = ProcessInterfaces

@@ -76,7 +76,7 @@ def _handle_import_request(
 ) -> bytes:
     if "folder" in request:
         return offered[request["folder"]].build_archive()
-    directory = upload.make_client_directory(request["module"], kind)
+    directory = upload.bundle_client_for_upload(request["module"], kind)
     if directory is None:
         return b"null"
     offered[directory.name] = directory

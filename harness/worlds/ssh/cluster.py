@@ -75,8 +75,8 @@ _CLOCK_SECONDS_MAX = 2.0
 class Ssh(metaclass=KeepsOldNames):
     """The `ssh` world, selected with `--world=ssh --hosts=...`.
 
-    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstallingWorld`,
-    `HostDependentWorld`, `TrafficShapingWorld` and `CleanableWorld`.
+    Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,
+    `WorldWithHostSpecificCapabilities`, `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "ssh"
@@ -150,7 +150,7 @@ class Ssh(metaclass=KeepsOldNames):
 
     def clean(self) -> Iterator[str]:
         reported = self.options["hosts"]
-        yield from leftovers.clean(None if reported is None else hosts.read(reported), self.tell)
+        yield from leftovers.remove_leftovers(None if reported is None else hosts.read(reported), self.tell)
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
         return fast_loop.run(main)
@@ -190,7 +190,7 @@ def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Ho
     def probe_host(host: hosts.Host) -> HostLimitations:
         remote = SshConnection(host.name, host)
         try:
-            order = LaunchPlan([upload.make_harness_directory()], abilities.__name__, own_clocks)
+            order = LaunchPlan([upload.bundle_harness_for_upload()], abilities.__name__, own_clocks)
             return HostLimitations(
                 *program.start(remote, lambda reported: order, lambda line: None).read_json()
             )
@@ -249,7 +249,7 @@ class _HostInfo:
 
         They hold splitbrain's reference system, and the packages that the system under test needs.
         """
-        return upload.make_agent_directory(), upload.make_libraries_directory(self.wanted, self.kind)
+        return upload.bundle_agent_for_upload(), upload.bundle_libraries_for_upload(self.wanted, self.kind)
 
 
 class SshCluster(DiskFaultCluster):
@@ -362,7 +362,7 @@ class SshCluster(DiskFaultCluster):
                     "own clock": self._sets_host_clocks,
                 }
                 return LaunchPlan(
-                    [upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.watchdog", order
+                    [upload.bundle_harness_for_upload()], "splitbrain.harness.worlds.ssh.watchdog", order
                 )
 
             upload_and_start = functools.partial(program.start, remote, make_launch_plan, self._tell)
@@ -604,7 +604,7 @@ class SshCluster(DiskFaultCluster):
 
         async def shape_outgoing_links(node: str) -> None:
             shapes: dict[Shape, list[Sequence[str]]] = {}
-            for (sender, receiver), shape in self._to_real_time(links).items():
+            for (sender, receiver), shape in self._scale_shapes_to_real_time(links).items():
                 if sender == node:
                     shapes.setdefault(shape, []).append(sorted(self._list_all_addresses(receiver)))
             items = [(asdict(shape), receivers) for shape, receivers in shapes.items()]
@@ -691,7 +691,7 @@ class SshCluster(DiskFaultCluster):
     def _spawn_client_host(self, node: str) -> socket.socket:
         """Start a process in which clients run on the node's machine, and return a socket to it."""
         remote, kind = self._remotes[node], self._machines[node].kind
-        order = LaunchPlan([upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.client_host")
+        order = LaunchPlan([upload.bundle_harness_for_upload()], "splitbrain.harness.worlds.ssh.client_host")
         visit = program.retry_on_connection_loss(
             remote, lambda: program.start(remote, lambda host: order, self._tell)
         )

@@ -21,14 +21,14 @@ _PATTERN_LENGTH_MAX = 512
 
 
 @dataclass(frozen=True)
-class Variable:
+class AnsibleVariable:
     """The value of an Ansible variable, with the location in the inventory that sets it."""
 
     value: object
     where: str
 
 
-Variables = dict[str, Variable]
+Variables = dict[str, AnsibleVariable]
 
 
 @dataclass
@@ -76,7 +76,7 @@ class Inventory:
                 self.hosts[name] = HostEntry(location, user, port)
                 check_host_count(len(self.hosts), location)
                 if port is not None:
-                    self.hosts[name].variables["ansible_port"] = Variable(port, location)
+                    self.hosts[name].variables["ansible_port"] = AnsibleVariable(port, location)
             entry = self.hosts[name]
             if port not in (None, entry.port) or user not in (None, entry.user):
                 raise SetupError(
@@ -104,7 +104,7 @@ class Inventory:
         return sorted(self.groups, key=lambda name: (depths[name], self._get_group_priority(name), name))
 
     def _get_group_priority(self, group: str) -> int:
-        priority = self.groups[group].variables.get("ansible_group_priority", Variable(1, ""))
+        priority = self.groups[group].variables.get("ansible_group_priority", AnsibleVariable(1, ""))
         if not isinstance(priority.value, int | str) or not re.fullmatch(r"-?\d{1,9}", str(priority.value)):
             raise SetupError(f"{priority.where}: ansible_group_priority must be an integer")
         return int(priority.value)
@@ -120,7 +120,7 @@ class Inventory:
         return found
 
     def merge_host_variables(
-        self, host: str, ranked: list[str], load: Callable[[str, str], Mapping[str, Variable]]
+        self, host: str, ranked: list[str], load: Callable[[str, str], Mapping[str, AnsibleVariable]]
     ) -> Variables:
         """Return the host's variables, merged from its groups and its own entry with Ansible's precedence.
 

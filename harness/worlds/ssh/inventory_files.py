@@ -16,7 +16,7 @@ import yaml
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_line_length, quote, read_text
-from splitbrain.harness.worlds.ssh.inventory import Inventory, Variable, Variables
+from splitbrain.harness.worlds.ssh.inventory import AnsibleVariable, Inventory, Variables
 
 OPTIONS = ("address", "python", "host", "port", "user", "key", "known_hosts", "jump")
 """splitbrain's own options on a host's line."""
@@ -147,7 +147,9 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
             name, equals, value = line.partition("=")
             if not equals:
                 raise SetupError(f"{where}: expected name=value, found {quote(line)}")
-            inventory.groups[group].variables[name.strip()] = Variable(_parse_ini_value(value.strip()), where)
+            inventory.groups[group].variables[name.strip()] = AnsibleVariable(
+                _parse_ini_value(value.strip()), where
+            )
         elif kind == "children":
             child = re.split("[#;]", line)[0].strip()
             inventory.add_group(child).parents.add(group)
@@ -186,7 +188,7 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, location: str,
                     f"{location}: {quote(word)} is none of {'=, '.join(OPTIONS)}=. If it is a variable for "
                     "Ansible, start the file with the line [all]"
                 )
-            variables[name] = Variable(value if name in OPTIONS else _parse_ini_value(value), location)
+            variables[name] = AnsibleVariable(value if name in OPTIONS else _parse_ini_value(value), location)
     except ValueError as error:
         raise SetupError(f"{location}: a quotation is not closed") from error
     if "=" in pattern:
@@ -341,4 +343,4 @@ def _parse_group_members(value: object, location: str) -> dict[object, object]:
 
 def _to_variables(value: object, location: str) -> Variables:
     items = _to_mapping(value, location).items()
-    return {name: Variable(one, location) for name, one in items if isinstance(name, str)}
+    return {name: AnsibleVariable(one, location) for name, one in items if isinstance(name, str)}

@@ -34,7 +34,7 @@ def _get_record_path(host: Host) -> Path:
 
 
 def record_host(host: Host) -> None:
-    """Record that a run uses this host, so that `clean` can find it later.
+    """Record that a run uses this host, so that `remove_leftovers` can find it later.
 
     Call this after the host has responded, and before changing anything on it. Raises OSError if the record
     cannot be written.
@@ -46,7 +46,7 @@ def record_host(host: Host) -> None:
     new.replace(record)
 
 
-def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterator[str]:
+def remove_leftovers(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterator[str]:
     """Remove what killed runs have left on hosts, and yield a description of each item.
 
     This cleans the `chosen` hosts, or by default all that `record_host` has recorded. Raises SetupError at
@@ -81,4 +81,4 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
 
 
 def _make_cleanup_plan(there: Mapping[str, Any]) -> LaunchPlan:
-    return LaunchPlan([upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.sweep")
+    return LaunchPlan([upload.bundle_harness_for_upload()], "splitbrain.harness.worlds.ssh.sweep")

@@ -26,7 +26,7 @@ class RunEnded(Exception):
 
 
 class WatchdogStream:
-    """A `framing.Stream` to a host's watchdog that reconnects when its SSH connection is lost."""
+    """A `framing.BlockingByteStream` to a host's watchdog that reconnects when its SSH connection is lost."""
 
     def __init__(
         self,

@@ -4,7 +4,7 @@ iptables rules put outgoing packets into a queue by destination address, with on
 reports each packet over netlink (linux/netfilter/nfnetlink_queue.h), and holds it until a thread here sends a
 verdict. If this process exits, the held packets are lost and the rules let all others pass.
 
-A packet on a held or trickling link is dropped, and its contents wait at a gate (`links.message_gate`). They
+A packet on a held or trickling link is dropped, and its contents wait in a queue (`links.held_packets`). They
 are sent through a raw socket.
 """
 
@@ -24,7 +24,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.links.message_gate import MessageGates
+from splitbrain.harness.worlds.links.held_packets import HeldPacketQueues
 from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.ssh import iptables
@@ -87,9 +87,9 @@ class NfqueueShaper:
         self._kernel = _bind_queues()
         self._waiting: list[_HeldPacket] = []
         self._numbers = itertools.count()
-        self._gates = MessageGates[bytes]()
-        """The gates, by destination address."""
-        self._has_gated_link = False
+        self._held_packet_queues = HeldPacketQueues[bytes]()
+        """The queues of held packets, by destination address."""
+        self._has_held_or_trickling_link = False
         self._gate_lock = threading.Lock()
         self._chain = iptables.Chain(*_PLACE, ports)
         self._thread = threading.Thread(target=self._run_packet_loop, daemon=True)
@@ -115,8 +115,10 @@ class NfqueueShaper:
             for one in addresses
         }
         with self._gate_lock:
-            self._has_gated_link = any(shape.is_gated for shape in by_address.values())
-            for _, packet in self._gates.configure(by_address, time.monotonic()):
+            self._has_held_or_trickling_link = any(
+                shape.is_held_or_trickling for shape in by_address.values()
+            )
+            for _, packet in self._held_packet_queues.configure(by_address, time.monotonic()):
                 _send_raw_packet(packet)
         self._chain.set_rules(rules)
         if not self._thread.is_alive():
@@ -132,15 +134,15 @@ class NfqueueShaper:
                 with self._gate_lock:
                     while self._waiting and self._waiting[0].due <= time.monotonic():
                         self._release_packet(heapq.heappop(self._waiting))
-                    for _, packet in self._gates.release_due_frames(time.monotonic()):
+                    for _, packet in self._held_packet_queues.release_due_frames(time.monotonic()):
                         _send_raw_packet(packet)
 
     def _compute_seconds_to_sleep(self) -> float | None:
         now = time.monotonic()
         due = self._waiting[0].due if self._waiting else math.inf
         with self._gate_lock:
-            if self._has_gated_link:
-                due = min(due, self._gates.find_next_release_time(), now + _GATE_POLL_SECONDS)
+            if self._has_held_or_trickling_link:
+                due = min(due, self._held_packet_queues.find_next_release_time(), now + _GATE_POLL_SECONDS)
         return max(0.0, due - now) if due < math.inf else None
 
     def _handle_packet(self, message: bytes) -> None:
@@ -167,11 +169,13 @@ class NfqueueShaper:
 
     def _release_packet(self, held: _HeldPacket) -> None:
         link = _parse_destination(held.content)
-        # The gate would repair the checksum of a corrupted packet, which its receiver drops anyway.
-        is_gated = held.wrong is None and self._gates.try_to_hold_frame(link, held.content, time.monotonic())
+        # The queue would repair the checksum of a corrupted packet, which its receiver drops anyway.
+        is_queued = held.wrong is None and self._held_packet_queues.try_to_hold_frame(
+            link, held.content, time.monotonic()
+        )
         if not held.is_duplicate:
-            self._send_verdict(held.queue, held.packet, _DROP if is_gated else _ACCEPT, held.wrong)
-        elif not is_gated:
+            self._send_verdict(held.queue, held.packet, _DROP if is_queued else _ACCEPT, held.wrong)
+        elif not is_queued:
             _send_raw_packet(held.content)
 
     def _send_verdict(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:

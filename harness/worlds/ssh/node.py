@@ -64,7 +64,7 @@ class _HostFaultHandler:
         self._run = run
         self._ports = ports
         self._firewall = firewall.install(run, ports)
-        self._shaper: shaping.Shaper | None = None
+        self._shaper: shaping.TrafficShaper | None = None
         self.has_disk = disk
         self._machine = PowerAndDiskFaults("data", self._firewall.set_disconnected) if disk else None
 
@@ -78,19 +78,19 @@ class _HostFaultHandler:
                 self._firewall.drop_packets_from(request["from"])
             case "shape":
                 if self._shaper is None:
-                    self._shaper = shaping.Shaper(self._ports)
+                    self._shaper = shaping.TrafficShaper(self._ports)
                 self._shaper.shape(request["shapes"])
             case "date":
                 own_clock.set_offset(request["offset"])
             case "knock":
                 if closed := _find_unreachable_addresses(request["doors"]):
-                    raise init.Refused(" ".join(closed))
+                    raise init.RequestRejected(" ".join(closed))
             case "write":
                 _write_file(Path(request["path"]), base64.b64decode(request["data"]), request["more"])
             case _ if self._machine is not None:
                 return self._machine.handle_request(request)
             case op:
-                raise init.Refused(f"unknown request {op!r}")
+                raise init.RequestRejected(f"unknown request {op!r}")
         return None
 
     def heal(self) -> None:

@@ -43,15 +43,19 @@ def explain_why_messages_cannot_be_held() -> str | None:
     return next(iter(_probe_shaping_mechanisms(nfqueue.explain_why_unavailable)), None)
 
 
-def _probe_shaping_mechanisms(*tests: Callable[[], str | None]) -> Sequence[str]:
-    """Run `tests` in a private network namespace until one passes. Return the reasons of those before it."""
+def _probe_shaping_mechanisms(*probes: Callable[[], str | None]) -> Sequence[str]:
+    """Return why each traffic shaping mechanism is unavailable, up to the first one that works.
+
+    Each of `probes` tries one mechanism, and returns an error message or None. They run in order, in a child
+    process with its own network namespace.
+    """
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        found: list[str | None] = ["the test for it failed"] * len(tests)
+        found: list[str | None] = ["the test for it failed"] * len(probes)
         try:
             linux.unshare(linux.CLONE_NEWNET)
-            found = list(takewhile(bool, (test() for test in tests)))
+            found = list(takewhile(bool, (probe() for probe in probes)))
         finally:
             os.write(write, json.dumps(found).encode())
             os._exit(0)
@@ -62,7 +66,7 @@ def _probe_shaping_mechanisms(*tests: Callable[[], str | None]) -> Sequence[str]
     return answer
 
 
-class Shaper:
+class TrafficShaper:
     """An injector of delay, loss and other impairments into this host's outgoing packets.
 
     It uses netem if possible, and otherwise netfilter queues.

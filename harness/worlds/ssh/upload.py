@@ -59,27 +59,27 @@ class DirectoryToUpload:
         return f"{boot.CACHE}/{self.name}"
 
 
-def make_harness_directory() -> DirectoryToUpload:
+def bundle_harness_for_upload() -> DirectoryToUpload:
     """Bundle the harness's own modules for upload to a host."""
-    return _make_package_directory("harness")
+    return _bundle_package("harness")
 
 
-def make_agent_directory() -> DirectoryToUpload:
+def bundle_agent_for_upload() -> DirectoryToUpload:
     """Bundle the reference system (`impl`), without its dependencies, for upload to a host."""
-    return _make_package_directory("impl")
+    return _bundle_package("impl")
 
 
-def _make_package_directory(package: str) -> DirectoryToUpload:
+def _bundle_package(package: str) -> DirectoryToUpload:
     root = str(ROOT)
     files = [
         path
         for path in bundle.list_splitbrain_source_files(*bundle.TOP_LEVEL, package)
         if path.endswith(".py")
     ]
-    return _make_directory_from_files(package, [(path, os.path.relpath(path, root)) for path in files])
+    return _bundle_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 
-def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> DirectoryToUpload:
+def _bundle_files(kind: str, files: Sequence[tuple[str, str]]) -> DirectoryToUpload:
     """Bundle `files` for upload to a host. Each is a pair of a local path and a path in the bundle.
 
     `kind` becomes the prefix of the uploaded directory's name.
@@ -89,7 +89,7 @@ def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> D
     )
 
 
-def make_libraries_directory(
+def bundle_libraries_for_upload(
     wanted: Sequence[packages.Package], kind: Mapping[str, Any]
 ) -> DirectoryToUpload:
     """Bundle the `wanted` packages and their dependencies for upload to a host.
@@ -97,13 +97,13 @@ def make_libraries_directory(
     `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
     """
     if _is_compatible_platform(kind):
-        return _make_directory_from_files(
+        return _bundle_files(
             f"libraries.{kind['implementation']}", packages.list_files_with_dependencies(wanted)
         )
-    return _make_directory_from_wheels("libraries", wanted, kind)
+    return _bundle_wheels("libraries", wanted, kind)
 
 
-def make_client_directory(name: str, kind: Mapping[str, Any]) -> DirectoryToUpload | None:
+def bundle_client_for_upload(name: str, kind: Mapping[str, Any]) -> DirectoryToUpload | None:
     """Bundle the package `name` for upload to a host, where a client wants to import it.
 
     `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
@@ -112,15 +112,13 @@ def make_client_directory(name: str, kind: Mapping[str, Any]) -> DirectoryToUplo
     if (package := packages.find_package(name)) is None:
         return None
     if package.distribution is None:
-        return _make_directory_from_files(f"client.{name}", package.files)
+        return _bundle_files(f"client.{name}", package.files)
     if _is_compatible_platform(kind):
-        return _make_directory_from_files(
-            f"client.{package.distribution.name}.{kind['implementation']}", package.files
-        )
-    return _make_directory_from_wheels(f"client.{package.distribution.name}", [package], kind)
+        return _bundle_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
+    return _bundle_wheels(f"client.{package.distribution.name}", [package], kind)
 
 
-def _make_directory_from_wheels(
+def _bundle_wheels(
     name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]
 ) -> DirectoryToUpload:
     """Bundle the `wanted` packages for upload to a host whose platform, `kind`, differs from this machine's.

@@ -415,17 +415,17 @@ class _Watchdog:
                 self._close_harness_connection()
                 return
 
-    def shut_down(self, ending: threading.Thread) -> None:
-        """End the run on this host. `ending` is a thread, not yet started, that does the cleanup.
+    def shut_down(self, cleanup_thread: threading.Thread) -> None:
+        """End the run on this host. `cleanup_thread` is a thread, not yet started, that does the cleanup.
 
         The init is told to exit, and heartbeats continue during the cleanup. Then the init's stderr is sent
         to the harness as the reason for the end. Finally, this waits for the harness to disconnect.
         """
         self._close_init_stream()
-        ending.start()
+        cleanup_thread.start()
         goes_on = True
         while goes_on:
-            goes_on = ending.is_alive()
+            goes_on = cleanup_thread.is_alive()
             self._poll_once(_ENDING_SECONDS)  # once more after the clean-up, to read the init's stderr
         self._line.send_end_of_stream(self._stderr_tail.decode(errors="replace").strip())
         deadline = time.monotonic() + SILENT_SECONDS

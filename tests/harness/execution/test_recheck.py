@@ -106,7 +106,7 @@ def test_a_replay_keeps_its_verdict(name, tmp_path, capsys) -> None:
         "--nemesis=broken-disk",
         "--nemesis=partition --reads=stale",
         "--nemesis=kill --moment=election --interval=1",
-        "--bug=AppliesByChance",
+        "--bug=AppliesNondeterministically",
         "--agent=/nowhere",
     ],
 )

@@ -19,9 +19,9 @@ from splitbrain.harness.generator import (
     Generator,
     GeneratorError,
     Operation,
+    RandomStreams,
     Source,
     Step,
-    Streams,
 )
 from splitbrain.harness.generator.simulate import (
     filter_invocations,
@@ -308,7 +308,10 @@ def test_map_filter_and_f_map_change_operations() -> None:
     assert values(
         simulate_instant_successes(gen.filter_operations(lambda op: op.value % 2 == 1, numbered("a", 6)))
     ) == [1, 3, 5]
-    assert fs(simulate_instant_successes(gen.f_map({"read": "look"}, [READ, WRITE]))) == ["look", "write"]
+    assert fs(simulate_instant_successes(gen.rename_operations({"read": "look"}, [READ, WRITE]))) == [
+        "look",
+        "write",
+    ]
 
 
 def test_on_update_may_replace_its_source() -> None:
@@ -334,7 +337,7 @@ def test_trace_writes_what_is_asked_and_told() -> None:
 
 
 def test_neighbouring_places_of_a_keyed_stream_have_nothing_in_common() -> None:
-    streams, count = Streams(1), 20_000
+    streams, count = RandomStreams(1), 20_000
     draws = [streams.seek_stream("a", position).random() for position in range(count)]
     eighths = Counter(int(draw * 8) for draw in draws)
     assert sorted(eighths) == list(range(8))
@@ -355,8 +358,10 @@ def test_keyed_streams_do_not_disturb_each_other() -> None:
 
     def drawn(other: Source) -> list[object]:
         source = gen.any_of(
-            gen.on_threads(lambda thread: thread == 0, gen.keyed("mine", gen.limit(20, draws))),
-            gen.on_threads(lambda thread: thread == 1, gen.keyed("other", other)),
+            gen.on_threads(
+                lambda thread: thread == 0, gen.with_own_random_stream("mine", gen.limit(20, draws))
+            ),
+            gen.on_threads(lambda thread: thread == 1, gen.with_own_random_stream("other", other)),
         )
         return [event.value for event in filter_invocations(simulate_successes(source)) if event.f == "draw"]
 
@@ -398,9 +403,9 @@ class Broken:
     ("step", "complaint"),
     [
         ("read", "must return"),
-        ((READ, gen.lift(None)), "no process or no time"),
-        ((Operation("a", process=0, time=-5), gen.lift(None)), "before now"),
-        ((Operation("a", process=99, time=0), gen.lift(None)), "not free"),
+        ((READ, gen.to_generator(None)), "no process or no time"),
+        ((Operation("a", process=0, time=-5), gen.to_generator(None)), "before now"),
+        ((Operation("a", process=99, time=0), gen.to_generator(None)), "not free"),
         ((Operation("a", process=0, time=0), READ), "not a generator"),
         (KeyError("lost"), "KeyError: 'lost'"),
     ],

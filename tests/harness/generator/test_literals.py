@@ -67,7 +67,7 @@ def test_an_endless_iterator_is_read_no_further_than_needed() -> None:
 def test_an_iterator_is_a_value_that_can_be_asked_again() -> None:
     """A step that was not taken changes nothing: the same element comes again."""
     context = Context.initial(2)
-    generator = gen.lift(iter([READ, WRITE]))
+    generator = gen.to_generator(iter([READ, WRITE]))
     first, again = generator.op(context), generator.op(context)
     assert isinstance(first, tuple) and isinstance(again, tuple)
     assert first[0].f == again[0].f == "read"
@@ -99,13 +99,13 @@ def test_a_function_that_only_returns_exhausted_generators_is_an_error() -> None
 
 def test_a_function_of_two_arguments_is_an_error() -> None:
     with pytest.raises(GeneratorError, match="no argument, or the context"):
-        gen.lift(lambda context, other: None)  # type: ignore[arg-type]
+        gen.to_generator(lambda context, other: None)  # type: ignore[arg-type]
 
 
 def test_a_string_or_dictionary_is_an_error() -> None:
     for source in ("read", {"f": "read"}):
         with pytest.raises(GeneratorError, match="write Operation"):
-            gen.lift(source)
+            gen.to_generator(source)
 
 
 def test_pending_for_ever_is_an_error_in_a_simulation() -> None:

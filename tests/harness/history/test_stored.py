@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.history import BrokenHistory, History, Op, encode, sidecar, stored
 from splitbrain.harness.history.columns import build_columns, build_value_columns
-from splitbrain.harness.history.op import NotAnEvent, decode
+from splitbrain.harness.history.op import InvalidEventLine, decode
 from splitbrain.harness.history.stored import EventData
 
 # --- The kernel and the decoder ------------------------------------------------------------------------
@@ -84,7 +84,7 @@ def test_the_kernel_reads_any_json_like_it(op: Op, data: st.DataObject) -> None:
     line = json.dumps({name: fields[name] for name in shuffled}, ensure_ascii=data.draw(st.booleans()))
     try:
         decoded = decode(line.encode())
-    except NotAnEvent:  # integers that are too large for the field
+    except InvalidEventLine:  # integers that are too large for the field
         return
     agree(scanned(line.encode() + b"\n"), [decoded])
 
@@ -103,7 +103,7 @@ def test_the_kernel_accepts_no_line_that_the_decoder_refuses(op: Op, seed: int) 
             line[at : at + random.randint(0, 2)] = random.choice(DAMAGE)
         try:
             expected = decode(bytes(line))
-        except NotAnEvent:
+        except InvalidEventLine:
             with pytest.raises(BrokenHistory):
                 scanned(bytes(line) + b"\n")
         else:

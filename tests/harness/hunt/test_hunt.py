@@ -33,7 +33,7 @@ def empty_directory(tmp_path, monkeypatch):
 
 
 def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
-    assert main(["hunt", *SMALL, "--trials=1", "--bug=MatchesOnSending"]) == 1
+    assert main(["hunt", *SMALL, "--trials=1", "--bug=AdvancesMatchIndexOnSend"]) == 1
     [cause] = summarize(last(tmp_path)).failures
     printed = capsys.readouterr().out
     assert f"FAILED: {cause.name}\n  In 1 trial" in printed

@@ -30,7 +30,7 @@ SAMPLES = {
     "time-limit": {"time-limit": 123.4567891},
     "reads": {"reads": "stale"},
     "agent": {"agent": "python 'my agent.py'"},
-    "bug": {"bug": "AppliesByChance"},
+    "bug": {"bug": "AppliesNondeterministically"},
     "op-timeout": {"op-timeout": 0.5},
     "setting": {"setting": "raft_trailing_logs=7"},
     "moment": {"moment": "log:a b"},
@@ -171,7 +171,7 @@ def test_each_command_keeps_its_defaults() -> None:
         ["--upgrade-to=raft_trailing_logs=9"],
         ["--interval=2", "--nemesis=none"],
         ["--moment=election", "--nemesis=none"],
-        ["--bug=AppliesByChance", f"--agent={sys.executable}"],
+        ["--bug=AppliesNondeterministically", f"--agent={sys.executable}"],
     ],
 )
 def test_the_simulator_refuses_an_option_that_cannot_apply(command, words, capsys) -> None:

@@ -17,7 +17,7 @@ import pytest
 from splitbrain.harness import execution
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation
-from splitbrain.harness.history import NEMESIS, History, Op, Versioned
+from splitbrain.harness.history import NEMESIS, History, Op, VersionedValue
 from splitbrain.harness.options import parse_options, resolve
 from splitbrain.harness.run.loop import Result
 from splitbrain.harness.run.problems import Problem
@@ -64,7 +64,7 @@ def test_the_counts_are_those_of_the_history(bench: Bench) -> None:
 
 def test_a_version_that_a_client_knows_is_recorded(bench: Bench) -> None:
     async def tell_version(kv: KV, operation: Operation) -> Any:
-        return Versioned(1, 17)
+        return VersionedValue(1, 17)
 
     bench.workload.perform = tell_version
     _, history = bench.drive()

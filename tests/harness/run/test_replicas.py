@@ -11,7 +11,7 @@ import pytest
 from splitbrain.checkers.replicas import Replicas
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.history import History, Versioned
+from splitbrain.harness.history import History, VersionedValue
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.memory import Memory
@@ -50,7 +50,7 @@ def test_a_copy_that_only_comes_late_is_waited_for(bench: Bench) -> None:
 
         async def read_local_replica(
             self, cluster: Cluster, options: Options, node: str
-        ) -> Mapping[str, Versioned]:
+        ) -> Mapping[str, VersionedValue]:
             self.asked += node == "n3"
             return (
                 {}
@@ -76,7 +76,7 @@ def test_copies_have_as_long_as_the_system_promises_and_not_as_long_as_a_fault(
 
         async def read_local_replica(
             self, cluster: Cluster, options: Options, node: str
-        ) -> Mapping[str, Versioned]:
+        ) -> Mapping[str, VersionedValue]:
             self.equal_at = self.equal_at or time.monotonic() + 0.7
             late = node == "n3" and time.monotonic() < self.equal_at
             return {} if late else await super().read_local_replica(cluster, options, node)
@@ -91,9 +91,9 @@ def test_a_node_that_keeps_something_else_is_found_though_no_client_saw_it(bench
     class Diverged(Quick):
         async def read_local_replica(
             self, cluster: Cluster, options: Options, node: str
-        ) -> Mapping[str, Versioned]:
+        ) -> Mapping[str, VersionedValue]:
             copy = await super().read_local_replica(cluster, options, node)
-            return {**copy, "x": Versioned(0, 7)} if node == "n3" else copy
+            return {**copy, "x": VersionedValue(0, 7)} if node == "n3" else copy
 
     bench.change(system=Diverged())
     result, history = bench.drive()
@@ -107,7 +107,7 @@ def test_a_node_that_does_not_tell_is_named_with_the_reason(bench: Bench) -> Non
     class Silent(Quick):
         async def read_local_replica(
             self, cluster: Cluster, options: Options, node: str
-        ) -> Mapping[str, Versioned]:
+        ) -> Mapping[str, VersionedValue]:
             if node == "n3":
                 raise Refused("not now")
             return await super().read_local_replica(cluster, options, node)

@@ -13,7 +13,7 @@ from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
 from splitbrain.harness.worlds.attempts import (
     ATTEMPT,
-    Attempt,
+    OperationAttempt,
     exclude_from_current_attempt,
     get_unfinished_attempt,
 )
@@ -27,7 +27,7 @@ QUIET = {"nodes": 2, "servers": 1, "time_limit": 3.0, "rate": 30.0}
 
 
 def request(ledger, change):
-    attempt = Attempt()
+    attempt = OperationAttempt()
     token = ATTEMPT.set(attempt)
     ledger.record_request(change)
     ATTEMPT.reset(token)
@@ -72,7 +72,7 @@ def test_an_equal_request_that_did_not_fail_explains_one_effect(other):
 
 
 def test_auxiliary_and_late_requests_belong_to_no_operation():
-    attempt = Attempt()
+    attempt = OperationAttempt()
     token = ATTEMPT.set(attempt)
     with exclude_from_current_attempt():
         assert get_unfinished_attempt() is None

@@ -28,7 +28,7 @@ CLEAN = 1
 
 QUICK = (
     "AcknowledgesBeforeReplication",
-    "AppliesByChance",
+    "AppliesNondeterministically",
     "NeverSyncs",
     "ReadsWithoutQuorum",
     "SkipsLogFreshness",
@@ -65,7 +65,7 @@ def test_the_same_hunt_finds_nothing_in_the_agent_itself(mutant: Mutant) -> None
 
 @pytest.mark.parametrize(
     "mutant",
-    [one for one in MUTANTS if campaigns.IS_NIGHTLY or one.name == "AppliesByChance"],
+    [one for one in MUTANTS if campaigns.IS_NIGHTLY or one.name == "AppliesNondeterministically"],
     ids=lambda mutant: mutant.name,
 )
 def test_a_seed_of_a_known_bug_gives_the_same_result_each_time(mutant: Mutant) -> None:

@@ -85,12 +85,12 @@ def slow_leader(bug: str, reads: Reads) -> Scenario:
     ("mutant", "reads", "shown"),
     [
         # Of default reads a short staleness is promised: this is one, and the sound agent has none.
-        ("LeasesWithoutMarginByTheWall", "default", "allowed: linearizable"),
-        ("ReadsWithoutQuorumRoundByTheWall", "consistent", "invalid: linearizable"),
+        ("LeasesWithoutMarginOnWallClock", "default", "allowed: linearizable"),
+        ("ReadsWithoutQuorumRoundOnWallClock", "consistent", "invalid: linearizable"),
     ],
 )
 def test_who_believes_to_lead_for_too_long_is_found_by_a_slow_clock(
     mutant: str, reads: Reads, shown: str, tmp_path: Path
 ) -> None:
     assert failure_on_the_kernel(slow_leader(mutant, reads), tmp_path) == shown
-    assert failure_on_the_kernel(slow_leader("GoesByTheWall", reads), tmp_path) is None
+    assert failure_on_the_kernel(slow_leader("RunsRaftOnWallClock", reads), tmp_path) is None

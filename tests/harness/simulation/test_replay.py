@@ -13,7 +13,7 @@ from splitbrain.harness.verdict import Verdict
 
 DIVERGED = "invalid: Equal States"
 STALE = "invalid: linearizable"
-BUG = {"bug": "AppliesByChance"}
+BUG = {"bug": "AppliesNondeterministically"}
 
 
 @pytest.mark.parametrize(

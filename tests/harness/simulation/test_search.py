@@ -18,7 +18,7 @@ from splitbrain.harness.simulation.search import (
     FAULTS_MAX,
     REPLAY_SECONDS,
     ScriptSearch,
-    Trial,
+    TrialResult,
     TrialsCannotRun,
     run_search,
 )
@@ -39,7 +39,7 @@ class FakeRunner:
     def __init__(self, bug: Bug, seed: int) -> None:
         self._bug, self._random = bug, Random(seed)
         self._now, self._numbers = 0.0, count()
-        self._running: list[tuple[float, int, Trial]] = []
+        self._running: list[tuple[float, int, TrialResult]] = []
 
     def now(self) -> float:
         return self._now
@@ -48,10 +48,10 @@ class FakeRunner:
         assert len(self._running) < self.slots
         seconds = scenario.time_limit + OVERHEAD_SECONDS * self._random.uniform(0.8, 1.2)
         copy = pickle.loads(pickle.dumps(scenario))  # as a worker process returns it
-        trial = Trial(copy, self._random.random() < self._bug(scenario), seconds)
+        trial = TrialResult(copy, self._random.random() < self._bug(scenario), seconds)
         heapq.heappush(self._running, (self._now + seconds, next(self._numbers), trial))
 
-    def wait(self, seconds: float) -> list[Trial]:
+    def wait(self, seconds: float) -> list[TrialResult]:
         self._now = min(self._now + seconds, self._running[0][0])
         return [heapq.heappop(self._running)[2]] if self._running[0][0] <= self._now else []
 
@@ -188,17 +188,19 @@ def test_a_lucky_script_does_not_stay_the_best() -> None:
 
 def test_trials_that_cannot_start_end_the_search() -> None:
     class Broken(FakeRunner):
-        def wait(self, seconds: float) -> list[Trial]:
-            return [Trial(one.scenario, False, 1.0, "n1 exited", False) for one in super().wait(seconds)]
+        def wait(self, seconds: float) -> list[TrialResult]:
+            return [
+                TrialResult(one.scenario, False, 1.0, "n1 exited", False) for one in super().wait(seconds)
+            ]
 
     with pytest.raises(TrialsCannotRun, match="did not start: n1 exited"):
         run_search(ScriptSearch(list_first_candidates(BASE, RUN, None)), Broken(race, 0), 600.0)
 
 
 def test_the_number_of_trials_can_be_limited_and_each_is_reported() -> None:
-    search, reported = ScriptSearch(list_first_candidates(BASE, RUN, None)), list[Trial]()
+    search, reported = ScriptSearch(list_first_candidates(BASE, RUN, None)), list[TrialResult]()
 
-    def report(trials: Sequence[Trial]) -> None:
+    def report(trials: Sequence[TrialResult]) -> None:
         reported.extend(trials)
 
     run_search(search, FakeRunner(race, 0), 600.0, report, trials_max=7)

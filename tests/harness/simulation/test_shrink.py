@@ -89,13 +89,27 @@ def test_the_command_prints_the_script_and_the_test_and_keeps_the_scenario_that_
 ) -> None:
     out = tmp_path / "small.json"
     arguments = ["--workload=register", "--nemesis=none", "--nodes=3", "--rate=20", "--time-limit=2"]
-    assert main(["shrink", "0", *arguments, "--bug=AppliesByChance", f"--runs={RUNS}", f"--out={out}"]) == 0
+    assert (
+        main(
+            ["shrink", "0", *arguments, "--bug=AppliesNondeterministically", f"--runs={RUNS}", f"--out={out}"]
+        )
+        == 0
+    )
     told = capsys.readouterr().out
     assert "def test_register_invalid_equal_states() -> None:" in told
     assert "Equal States" in told
     small = read(out)
 
-    first = play("register", "none", 0, bug="AppliesByChance", nodes=3, servers=3, rate=20.0, time_limit=2.0)
+    first = play(
+        "register",
+        "none",
+        0,
+        bug="AppliesNondeterministically",
+        nodes=3,
+        servers=3,
+        rate=20.0,
+        time_limit=2.0,
+    )
     assert len(small.operations) < len(first.scenario.operations)
     assert shrink(first.scenario, runs_max=RUNS) == small
 
@@ -111,7 +125,13 @@ def test_the_best_so_far_is_on_disk_whatever_ends_the_search(
         return simulate(scenario)
 
     monkeypatch.setattr("splitbrain.harness.simulation.shrink.run_scenario", dies_at_last)
-    arguments = ["--nemesis=none", "--nodes=3", "--rate=20", "--time-limit=2", "--bug=AppliesByChance"]
+    arguments = [
+        "--nemesis=none",
+        "--nodes=3",
+        "--rate=20",
+        "--time-limit=2",
+        "--bug=AppliesNondeterministically",
+    ]
     with pytest.raises(SystemExit):
         main(["shrink", "0", *arguments, f"--out={out}"])
     assert read(out).failure == "invalid: Equal States"

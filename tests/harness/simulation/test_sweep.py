@@ -81,7 +81,7 @@ def test_stale_reads_break_no_promise(workload: str) -> None:
 def test_failures_are_kept_as_scenarios_that_fail_again(tmp_path: Path) -> None:
 
     plan = SweepPlan(
-        workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0
+        workloads=("register",), nemesis="none", bug="AppliesNondeterministically", time_limit=3.0, rate=20.0
     )
     tally = sweep(plan, range(2), jobs=1, failures=tmp_path)
     assert {failure: len(seeds) for failure, seeds in tally.failures.items()} == {"invalid: Equal States": 2}
@@ -144,7 +144,7 @@ def test_a_scenario_that_cannot_be_written_does_not_end_the_sweep(tmp_path: Path
 
     (tmp_path / "file").touch()
     plan = SweepPlan(
-        workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0
+        workloads=("register",), nemesis="none", bug="AppliesNondeterministically", time_limit=3.0, rate=20.0
     )
     tally = sweep(plan, range(2), jobs=1, failures=tmp_path / "file" / "failures")
     assert [len(seeds) for seeds in tally.failures.values()] == [2]
@@ -201,7 +201,13 @@ def test_ctrl_c_ends_a_shrink_with_the_smallest_that_was_found(
 
     interrupt_at(monkeypatch, "main", run=8)
     out = tmp_path / "small.json"
-    arguments = ["--nemesis=none", "--bug=AppliesByChance", "--rate=20", "--time-limit=2", f"--out={out}"]
+    arguments = [
+        "--nemesis=none",
+        "--bug=AppliesNondeterministically",
+        "--rate=20",
+        "--time-limit=2",
+        f"--out={out}",
+    ]
     assert main(["shrink", "0", "--workload=register", *arguments]) == 130
     assert "stopped by Ctrl-C" in capsys.readouterr().out
     assert read(out).failure == "invalid: Equal States"
@@ -246,7 +252,7 @@ def test_the_command_sweeps_with_progress_and_exits_by_the_weightiest_outcome(
     told = capsys.readouterr().out
     assert "2 runs" in told and "virtual seconds a second" in told and "no faults" in told
 
-    agent = "--bug=AppliesByChance"
+    agent = "--bug=AppliesNondeterministically"
     assert main([*arguments, agent, f"--failures={tmp_path / 'some'}"]) == 1
     assert "invalid: Equal States: 2 of 2" in capsys.readouterr().out
     assert len(list((tmp_path / "some").glob("*.json"))) == 2

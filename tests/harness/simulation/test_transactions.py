@@ -22,7 +22,7 @@ SMALL = {"nodes": 3, "servers": 3, "time_limit": 8.0}
 NAMED = {
     "ChecksTransactionsWhenProposed": ("lost-update", "G-single-item"),
     "AppliesTransactionsInPart": ("G1a", "dirty-update"),
-    "ReadsTransactionsAnywhere": ("G-single-item-realtime",),
+    "ServesStaleReadOnlyTransactions": ("G-single-item-realtime",),
 }
 
 
@@ -57,7 +57,7 @@ def test_transactions_are_strict_serializable_under_whatever_faults(play: Play, 
         assert (played.failure, verdict(played).valid) == (None, "valid")
 
 
-@pytest.mark.parametrize("mutant", [None, "ReadsTransactionsAnywhere"])
+@pytest.mark.parametrize("mutant", [None, "ServesStaleReadOnlyTransactions"])
 def test_what_judges_in_the_simulators_process_judges_as_elle_py_does(play: Play, mutant: str | None) -> None:
     played = play("append", "partition", 3, bug=mutant, **SMALL)
     assert verdict(played) == Transactions().check(played.history)
@@ -77,7 +77,7 @@ def test_registers_show_stale_transactions_too(play: Play) -> None:
     assert verdict(play("wr", "swarm", 0, **SMALL)).valid == "valid"
     summaries = []
     for seed in SEEDS:
-        found = verdict(play("wr", "partition", seed, bug="ReadsTransactionsAnywhere", **SMALL))
+        found = verdict(play("wr", "partition", seed, bug="ServesStaleReadOnlyTransactions", **SMALL))
         summaries.append(found.summary)
         if found.valid == "invalid" and "realtime" in found.summary:
             return

@@ -150,7 +150,7 @@ def test_only_the_peers_of_a_stream_are_compared(monkeypatch):
 @pytest.mark.parametrize("operation", nats_admin.MOVES)
 def test_no_replica_is_removed_while_another_lags(monkeypatch, operation):
     admin = admin_of(monkeypatch, {"n2": True, "n3": False}, [7, 7, 3])
-    assert not asyncio.run(admin.can_lose_a_server())
+    assert not asyncio.run(admin.can_tolerate_server_loss())
     with pytest.raises(Refused, match="all current"):
         asyncio.run(admin.run_maintenance("n1", operation))
 

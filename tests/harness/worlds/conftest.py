@@ -21,7 +21,7 @@ MARK = "SPLITBRAIN_TEST_MARK"
 HARNESS = """
 import asyncio, contextlib, sys
 from pathlib import Path
-from splitbrain.harness.worlds.conformance import DAEMON_PORT, Probes
+from splitbrain.harness.worlds.conformance import DAEMON_PORT, ProbeClient
 from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 
@@ -32,7 +32,7 @@ async def main():
     world = Netns()
     world.needed = frozenset(sys.argv[2:])
     cluster = await world.open(NODES, Path(sys.argv[1]))
-    probes, stack = Probes(cluster), contextlib.AsyncExitStack()
+    probes, stack = ProbeClient(cluster), contextlib.AsyncExitStack()
     try:
         await probes.start(*NODES)
         for node in NODES:

@@ -7,17 +7,17 @@ import threading
 import time
 
 from splitbrain.harness.worlds import Cluster
-from splitbrain.harness.worlds.fast_loop import FastCluster
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.fast_loop import ClusterWithAdjustableSpeed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 SLEEP = "import time; time.sleep(60); print(time.time_ns())"
 
 
 async def check_faster_time(cluster: Cluster) -> None:
     """Check that the nodes and clients of a new cluster wait a minute in less time, and agree on the time."""
-    assert isinstance(cluster, FastCluster)
+    assert isinstance(cluster, ClusterWithAdjustableSpeed)
     now_ns = time.time_ns()
-    speed = Speed(50, now_ns, now_ns)
+    speed = ClusterTimeScale(50, now_ns, now_ns)
     await cluster.set_speed(speed)
     for node, user in (("n1", None), ("n2", "nobody")):
         earliest_ns = speed.to_cluster_ns(time.time_ns()) + 60 * 10**9

@@ -17,7 +17,7 @@ import pytest
 
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew, conformance
 from splitbrain.harness.worlds.clocks import ptrace, vdso
-from splitbrain.harness.worlds.clocks.node import Clock
+from splitbrain.harness.worlds.clocks.node import ClockSkewController
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 
 SECONDS = 30.0
@@ -144,7 +144,7 @@ class Off(Netns):
 @pytest.mark.nightly
 @pytest.mark.parametrize("check", conformance.list_applicable_checks(Netns()), ids=str)
 def test_a_node_whose_clock_is_off_keeps_every_other_promise(
-    check: conformance.Check, tmp_path: Path
+    check: conformance.ConformanceCheck, tmp_path: Path
 ) -> None:
     asyncio.run(check(Off(), tmp_path))
 
@@ -206,20 +206,20 @@ def test_a_clock_that_is_right_again_is_read_by_the_kernels_own_functions(sleepe
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Clock, list[set[int]]]]:
+def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[ClockSkewController, list[set[int]]]]:
     """Of a node that has these processes, one after the other; in the end the last ones."""
     processes: list[set[int]] = []
     monkeypatch.setattr(
         "splitbrain.harness.worlds.clocks.node.list_processes",
         lambda: processes.pop(0) if processes[1:] else processes[0],
     )
-    clock = Clock()
+    clock = ClockSkewController()
     yield clock, processes
     clock.set_skew(NO_SKEW)
 
 
 def test_who_is_forked_while_a_clock_is_set_right_is_right_too(
-    sleeper: int, another: int, clock: tuple[Clock, list[set[int]]]
+    sleeper: int, another: int, clock: tuple[ClockSkewController, list[set[int]]]
 ) -> None:
     kept, processes = clock
     processes[:] = [{sleeper}]
@@ -231,7 +231,7 @@ def test_who_is_forked_while_a_clock_is_set_right_is_right_too(
 
 
 def test_a_drift_that_is_set_again_begins_again(
-    sleeper: int, clock: tuple[Clock, list[set[int]]], monkeypatch: pytest.MonkeyPatch
+    sleeper: int, clock: tuple[ClockSkewController, list[set[int]]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kept, processes = clock
     processes[:] = [{sleeper}]

@@ -45,7 +45,7 @@ def with_disks(directory: Path, body: Callable[[NetnsCluster], Awaitable[None]])
 
 
 @pytest.fixture(scope="module")
-def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
+def lent() -> Iterator[Callable[[conformance.ConformanceCheck, Path], None]]:
     """Does a check on a cluster that it leaves to the next one."""
     require_fuse()
     world = Netns()
@@ -66,7 +66,9 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
     ids=str,
 )
 def test_it_conforms(
-    check: conformance.Check, lent: Callable[[conformance.Check, Path], None], tmp_path: Path
+    check: conformance.ConformanceCheck,
+    lent: Callable[[conformance.ConformanceCheck, Path], None],
+    tmp_path: Path,
 ) -> None:
     lent(check, tmp_path)
 

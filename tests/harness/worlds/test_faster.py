@@ -17,7 +17,7 @@ import pytest
 from splitbrain.harness.run.speed import accelerate_cluster
 from splitbrain.harness.worlds import NO_SKEW, Shape, Skew
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 FACTOR = 50
 PATIENCE_SECONDS = 40.0
@@ -25,7 +25,7 @@ PATIENCE_SECONDS = 40.0
 
 
 def on_fast_cluster(
-    directory: Path, body: Callable[[NetnsCluster, Speed], Coroutine[Any, Any, None]]
+    directory: Path, body: Callable[[NetnsCluster, ClusterTimeScale], Coroutine[Any, Any, None]]
 ) -> None:
     async def main() -> None:
         cluster = await Netns().open(("n1", "n2"), directory, 0)
@@ -52,7 +52,7 @@ class ClockClient:
 
 
 def test_nodes_restarted_processes_and_clients_agree_on_the_time(tmp_path: Path) -> None:
-    async def body(cluster: NetnsCluster, speed: Speed) -> None:
+    async def body(cluster: NetnsCluster, speed: ClusterTimeScale) -> None:
         async def read_on(node: str, *argv: str, user: str | None = None) -> int:
             return int((await cluster.run(node, argv, PATIENCE_SECONDS, user)).check().stdout)
 
@@ -83,7 +83,7 @@ for _ in range(4):
 
 
 def test_a_pause_stops_every_thread_at_once(tmp_path: Path) -> None:
-    async def body(cluster: NetnsCluster, speed: Speed) -> None:
+    async def body(cluster: NetnsCluster, speed: ClusterTimeScale) -> None:
         await cluster.start("n1", [sys.executable, "-S", "-c", BUSY], {})
         log, count = cluster.get_log_path("n1"), 0
         for _ in range(10):
@@ -116,7 +116,7 @@ time.sleep(1e6)
 
 
 def test_a_clock_fault_adds_to_the_clusters_time(tmp_path: Path) -> None:
-    async def body(cluster: NetnsCluster, speed: Speed) -> None:
+    async def body(cluster: NetnsCluster, speed: ClusterTimeScale) -> None:
         async def count_days_off(node: str) -> int:
             seconds = float((await cluster.run(node, ["sh", "-c", "date +%s | cat"])).check().stdout)
             return round((seconds - speed.to_cluster_ns(time.time_ns()) / 1e9) / 86400)
@@ -134,7 +134,7 @@ def test_a_clock_fault_adds_to_the_clusters_time(tmp_path: Path) -> None:
 
 
 def test_a_links_latency_is_in_the_clusters_time(tmp_path: Path) -> None:
-    async def body(cluster: NetnsCluster, speed: Speed) -> None:
+    async def body(cluster: NetnsCluster, speed: ClusterTimeScale) -> None:
         await cluster.shape({("n1", "n2"): Shape(latency_ms=1000 * (PATIENCE_SECONDS + 1))})
         began = time.monotonic()
         await cluster.send_probes("token", [("n1", "n2")], 1)
@@ -193,7 +193,7 @@ def test_a_program_sleeps_a_minute_in_less_time(language: str, tmp_path: Path) -
     (tmp_path / file).write_text(source)
     subprocess.run(compiler, cwd=tmp_path, check=True)
 
-    async def body(cluster: NetnsCluster, speed: Speed) -> None:
+    async def body(cluster: NetnsCluster, speed: ClusterTimeScale) -> None:
         began = time.monotonic()
         done = await cluster.run("n1", ["sh", "-c", f"cd {tmp_path} && exec {command}"], 19)
         assert 60 <= float(done.check().stdout) <= (time.monotonic() - began) * FACTOR + 1

@@ -10,7 +10,7 @@ from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, encode_fram
 
 
 class Stream:
-    """Implements `carrier.Stream`: says what it is given, and ends with it."""
+    """Implements `framing.BlockingByteStream`: returns the given bytes, and then ends."""
 
     def __init__(self, said: bytes) -> None:
         self._said = said

@@ -41,7 +41,7 @@ def test_root_can_inject_disk_faults_too() -> None:
 
 
 @pytest.fixture(scope="module")
-def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
+def lent() -> Iterator[Callable[[conformance.ConformanceCheck, Path], None]]:
     """Does a check on a cluster that it leaves to the next one."""
     world = Lent(Netns())
     with asyncio.Runner() as runner:
@@ -53,7 +53,9 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
     "check", conformance.list_applicable_checks(Netns(), CLOCK_CAPABILITIES | RESET_CAPABILITIES), ids=str
 )
 def test_it_conforms(
-    check: conformance.Check, lent: Callable[[conformance.Check, Path], None], tmp_path: Path
+    check: conformance.ConformanceCheck,
+    lent: Callable[[conformance.ConformanceCheck, Path], None],
+    tmp_path: Path,
 ) -> None:
     if check.closes_cluster:
         asyncio.run(check(Netns(), tmp_path))
@@ -62,7 +64,7 @@ def test_it_conforms(
 
 
 @pytest.mark.parametrize("check", conformance.list_applicable_checks(Netns())[:3], ids=str)
-def test_it_conforms_on_uvloop_too(check: conformance.Check, tmp_path: Path) -> None:
+def test_it_conforms_on_uvloop_too(check: conformance.ConformanceCheck, tmp_path: Path) -> None:
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(check(Netns(), tmp_path))
 
@@ -173,7 +175,7 @@ def test_sixty_nodes_reach_each_other(tmp_path: Path) -> None:
 
 def test_five_hundred_clients_connect_at_once(tmp_path: Path) -> None:
     async def body(cluster: NetnsCluster) -> None:
-        probes = conformance.Probes(cluster)
+        probes = conformance.ProbeClient(cluster)
         await probes.start("n1", "n2")
         nodes = ["n1", "n2"] * 250
         before = len(os.listdir("/proc/self/fd"))
@@ -382,7 +384,7 @@ def test_an_impossible_world_is_an_error_that_names_the_worlds_that_remain(
 def test_a_node_without_process_ids_of_its_own_signals_nobody() -> None:
     """All would be the whole machine."""
     control, other = socket.socketpair()
-    with control, other, pytest.raises(init.Refused, match="the whole machine"):
+    with control, other, pytest.raises(init.RequestRejected, match="the whole machine"):
         init._InitProcess(control, init._spawn_in_user_namespace, None)._signal_all(signal.SIGCONT)
 
 

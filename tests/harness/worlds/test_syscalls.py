@@ -29,7 +29,9 @@ def make_world(needed: frozenset[str]) -> Netns:
 
 
 @pytest.fixture(scope="module", params=["plain disk", pytest.param("FUSE disk", marks=pytest.mark.nightly)])
-def run_check(request: pytest.FixtureRequest) -> Iterator[Callable[[conformance.Check, Path], None]]:
+def run_check(
+    request: pytest.FixtureRequest,
+) -> Iterator[Callable[[conformance.ConformanceCheck, Path], None]]:
     needed = SYSCALL_CAPABILITIES
     if request.param == "FUSE disk":
         require_fuse()
@@ -42,7 +44,9 @@ def run_check(request: pytest.FixtureRequest) -> Iterator[Callable[[conformance.
 
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 def test_it_conforms(
-    check: conformance.Check, run_check: Callable[[conformance.Check, Path], None], tmp_path: Path
+    check: conformance.ConformanceCheck,
+    run_check: Callable[[conformance.ConformanceCheck, Path], None],
+    tmp_path: Path,
 ) -> None:
     run_check(check, tmp_path)
 

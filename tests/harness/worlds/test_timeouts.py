@@ -17,9 +17,9 @@ FACTOR, SECONDS = 50, 50
 PRELUDE = f"""
 import ctypes, json, os, select, signal, struct, sys, threading, time
 from splitbrain.harness.worlds.clocks import faster
-from splitbrain.harness.worlds.skew import Speed
+from splitbrain.harness.worlds.skew import ClusterTimeScale
 now = time.time_ns()
-faster.accelerate_own_process(Speed({FACTOR}, now, now))
+faster.accelerate_own_process(ClusterTimeScale({FACTOR}, now, now))
 SECONDS, libc = {SECONDS}, ctypes.CDLL(None, use_errno=True)
 def call(*arguments):
     return libc.syscall(*(ctypes.c_long(one) if isinstance(one, int) else one for one in arguments))

@@ -6,7 +6,11 @@ from random import Random
 
 import pytest
 
-from splitbrain.impl.bugs.raft import CommitsOldTermsByCounting, CountsItselfUnsynced, RefusesBeforeSync
+from splitbrain.impl.bugs.raft import (
+    CommitsOldTermsByCounting,
+    CountsOwnUnsyncedEntries,
+    RejectsAppendBeforeSyncingTerm,
+)
 from splitbrain.impl.raft import (
     AppendEntries,
     AppendReply,
@@ -69,7 +73,7 @@ def test_figure_8_loses_nothing_that_was_applied(core: type[Raft], is_lost: bool
     assert (2 in applied and s5.term_at(2) != applied[2]) is is_lost
 
 
-@pytest.mark.parametrize(("core", "is_lost"), [(Raft, False), (CountsItselfUnsynced, True)])
+@pytest.mark.parametrize(("core", "is_lost"), [(Raft, False), (CountsOwnUnsyncedEntries, True)])
 def test_a_power_cut_before_the_leaders_sync_loses_nothing_that_was_applied(
     core: type[Raft], is_lost: bool
 ) -> None:
@@ -103,7 +107,7 @@ def deliver(source: Raft, target: Raft, now_ns: int) -> None:
             target.receive(message, now_ns)
 
 
-@pytest.mark.parametrize(("core", "two_lead"), [(Raft, False), (RefusesBeforeSync, True)])
+@pytest.mark.parametrize(("core", "two_lead"), [(Raft, False), (RejectsAppendBeforeSyncingTerm, True)])
 def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
     core: type[Raft], two_lead: bool
 ) -> None:

@@ -89,14 +89,14 @@ MUTANTS: tuple[Mutant, ...] = (
         {**SMALL, "rate": 5.0, "time_limit": 10.0, "extra": ONE_AT_A_TIME},
     ),
     Mutant(16, "AcknowledgesBeforeSync", "set", "crash-point,disk", LOSSES, SMALL),
-    Mutant(17, "CountsItselfUnsynced", "set", "power,disk", LOSSES, SMALL, seeds=200),
+    Mutant(17, "CountsOwnUnsyncedEntries", "set", "power,disk", LOSSES, SMALL, seeds=200),
     Mutant(18, "KeepsConflictingEntries", "register", "partition", LOGS),
     Mutant(20, "IgnoresPreviousTerm", "register", "partition", LOGS),
-    Mutant(22, "MatchesOnSending", "set", "partition,power", LOSSES),
+    Mutant(22, "AdvancesMatchIndexOnSend", "set", "partition,power", LOSSES),
     Mutant(24, "AppliesBeforeCommit", "register", "partition", (*LOGS, "invalid: linearizable")),
     Mutant(
         26,
-        "SaysNothingWhenElected",
+        "AppendsNoEntryWhenElected",
         "register",
         "kill",
         ("no liveness", "invalid: replicas"),
@@ -109,7 +109,7 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     Mutant(
         33,
-        "ForgetsSessions",
+        "OmitsSessionsFromSnapshots",
         "lock",
         "kill",
         (*LOGS, "invalid: Equal States"),
@@ -119,26 +119,33 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant(44, "ReadsWithoutQuorum", "register", "partition", LINEARIZABLE),
     Mutant(46, "ReadsBeforeOwnTermCommit", "register", "disk,kill", LINEARIZABLE, {**SMALL, "rate": 40.0}),
     # The state machine
-    Mutant(52, "ChecksWhenProposed", "register", "none", LINEARIZABLE, {"rate": 200.0}),
-    Mutant(60, "CountsWritesByKey", "register", "none", LINEARIZABLE, {"rate": 60.0}),
-    Mutant(62, "AppliesByChance", "register", "none", ("invalid: Equal States",)),
-    Mutant(57, "WatchesTooLate", "watch", "none", ("invalid: watch",)),
+    Mutant(52, "ChecksCasWhenProposed", "register", "none", LINEARIZABLE, {"rate": 200.0}),
+    Mutant(60, "CountsModifyIndexPerKey", "register", "none", LINEARIZABLE, {"rate": 60.0}),
+    Mutant(62, "AppliesNondeterministically", "register", "none", ("invalid: Equal States",)),
+    Mutant(57, "RegistersWatchAfterRead", "watch", "none", ("invalid: watch",)),
     # Transactions
-    Mutant(51, "ReadsTransactionsAnywhere", "append", "partition", NOT_SERIALIZABLE),
+    Mutant(51, "ServesStaleReadOnlyTransactions", "append", "partition", NOT_SERIALIZABLE),
     Mutant(52, "ChecksTransactionsWhenProposed", "append", "none", NOT_SERIALIZABLE, BUSY),
     Mutant(61, "AppliesTransactionsInPart", "append", "none", EFFECTS, BUSY),
     # Sessions, locks and services
-    Mutant(53, "KeepsNoLockDelay", "leader", "partition,kill", ("invalid: locks",), seeds=100),
-    Mutant(56, "FreesNothing", "leader", "kill", ("invalid: locks",)),
+    Mutant(53, "IgnoresLockDelay", "leader", "partition,kill", ("invalid: locks",), seeds=100),
+    Mutant(56, "KeepsLocksOfDestroyedSession", "leader", "kill", ("invalid: locks",)),
     Mutant(0, "EndsSessionsByTheWallClock", "leader", "clock", ("invalid: locks",), SMALL),
-    Mutant(59, "ForgetsWhatIsGone", "services", "none", ("invalid: indexes",)),
-    Mutant(0, "NeverRepairs", "services", "partition", ("invalid: discovery",), LONG),
-    Mutant(0, "TakesTheDeadForAlive", "services", "kill", ("invalid: discovery",), LONG),
+    Mutant(59, "LowersIndexOnLastDeregistration", "services", "none", ("invalid: indexes",)),
+    Mutant(0, "NeverRetriesCatalogSync", "services", "partition", ("invalid: discovery",), LONG),
+    Mutant(0, "ListsFailedNodesAsHealthy", "services", "kill", ("invalid: discovery",), LONG),
     # Datacenters
-    Mutant(0, "SendsAgainAcross", "cross-dc", "partition:datacenter-one-way", LINEARIZABLE, TWO_DATACENTERS),
     Mutant(
         0,
-        "OvershootsItsPlace",
+        "ResendsCrossDatacenterRequests",
+        "cross-dc",
+        "partition:datacenter-one-way",
+        LINEARIZABLE,
+        TWO_DATACENTERS,
+    ),
+    Mutant(
+        0,
+        "OvercorrectsNetworkCoordinate",
         "coordinates",
         "none",
         ("invalid: coordinates",),
@@ -146,21 +153,21 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     Mutant(
         0,
-        "AsksItself",
+        "FailsOverToSameDatacenter",
         "failover",
         "none",
         ("invalid: failover",),
         {**TWO_DATACENTERS, "rate": 20.0, "time_limit": 60.0},
     ),
-    Mutant(0, "KeepsTheDeadInFront", "cross-dc", "swarm", ("no liveness",), TWO_DATACENTERS),
-    Mutant(0, "AnswersForOthers", "cross-dc", "partition", LINEARIZABLE, TWO_DATACENTERS),
+    Mutant(0, "KeepsRoutingToDeadServer", "cross-dc", "swarm", ("no liveness",), TWO_DATACENTERS),
+    Mutant(0, "AnswersForUnreachableDatacenter", "cross-dc", "partition", LINEARIZABLE, TWO_DATACENTERS),
     # Gossip
     Mutant(0, "NeverRefutes", "gossip", "partition", ("invalid: gossip",), {"time_limit": 40.0}),
     # Storage
-    Mutant(79, "BelievesItsDisk", "set", "broken-disk:rotten,kill", LOSSES, seeds=100),
+    Mutant(79, "IgnoresLogChecksums", "set", "broken-disk:rotten,kill", LOSSES, seeds=100),
     Mutant(82, "RenamesBeforeSyncing", "set", "power", ("crashed", *LOSSES), seeds=100),
     Mutant(0, "NeverSyncs", "set", "power", ("crashed", *LOSSES)),
-    Mutant(85, "CallsFullDisksSuccess", "set", "broken-disk,power", LOSSES, {**SMALL, "time_limit": 20.0}),
+    Mutant(85, "IgnoresDiskFullErrors", "set", "broken-disk,power", LOSSES, {**SMALL, "time_limit": 20.0}),
     Mutant(0, "AcknowledgesBeforeReplication", "set", "partition", LOSSES),
 )
 
@@ -169,7 +176,7 @@ MISSED = (
     "between their requests. These seeds did not find it: 60 of crash-point,disk, 60 more with three "
     "servers, 80 of crash-point,kill,disk, and 160 with only slow disks and crash points at votes. With "
     "crash points that also fired on a candidate's own vote, 2 of 100 seeds did (swarm, crash-point). Bare "
-    "cores find it.\n\nBug 13 (`CampaignsWithoutAsking`) causes an extra election when an isolated server "
+    "cores find it.\n\nBug 13 (`SkipsPreVote`) causes an extra election when an isolated server "
     "reconnects. That breaks no promise to clients: 50 seeds of partition recovered in time. The bare-core "
     "drill that requires an undisturbed leader finds it."
 )

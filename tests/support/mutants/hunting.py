@@ -121,13 +121,11 @@ MUTANTS = (
     _make_raft_mutant(6, raft.AcceptsStaleTerms, grounds.skewed_clocks, 60, "Log Matching", THE_CORE),
     _make_raft_mutant(8, raft.CountsPreVotesAsVotes, grounds.mixed_faults, 40, "Election Safety"),
     _make_raft_mutant(11, raft.CountsVotesOfNonvoters, grounds.idle_observers, 40, "Election Safety"),
-    _make_raft_mutant(12, raft.TimesOutAtOnce, grounds.a_leader_fails, 10, "Liveness"),
-    _make_raft_mutant(
-        13, raft.CampaignsWithoutAsking, grounds.a_deaf_server_hears_again, 10, "Undisturbed Leader"
-    ),
+    _make_raft_mutant(12, raft.UsesFixedElectionTimeout, grounds.a_leader_fails, 10, "Liveness"),
+    _make_raft_mutant(13, raft.SkipsPreVote, grounds.a_deaf_server_hears_again, 10, "Undisturbed Leader"),
     _make_raft_mutant(15, raft.CommitsOldTermsByCounting, grounds.short_reigns, 80, "Leader Completeness"),
     _make_raft_mutant(16, raft.AcknowledgesBeforeSync, grounds.slow_disks, 10, "Acknowledged Entries Stay"),
-    _make_raft_mutant(17, raft.CountsItselfUnsynced, grounds.slow_disks, 60, "Leader Completeness"),
+    _make_raft_mutant(17, raft.CountsOwnUnsyncedEntries, grounds.slow_disks, 60, "Leader Completeness"),
     _make_raft_mutant(
         18,
         raft.KeepsConflictingEntries,
@@ -137,9 +135,11 @@ MUTANTS = (
         "Log Matching",
     ),
     _make_raft_mutant(20, raft.IgnoresPreviousTerm, grounds.mixed_faults, 10, "Log Matching"),
-    _make_raft_mutant(22, raft.MatchesOnSending, grounds.mixed_faults, 10, "Acknowledged Entries Stay"),
+    _make_raft_mutant(
+        22, raft.AdvancesMatchIndexOnSend, grounds.mixed_faults, 10, "Acknowledged Entries Stay"
+    ),
     _make_raft_mutant(24, raft.AppliesBeforeCommit, grounds.mixed_faults, 10, "State Machine Safety"),
-    _make_raft_mutant(26, raft.SaysNothingWhenElected, grounds.a_quiet_failover, 10, "Liveness"),
+    _make_raft_mutant(26, raft.AppendsNoEntryWhenElected, grounds.a_quiet_failover, 10, "Liveness"),
     _make_raft_mutant(
         29, raft.DropsAcknowledgedSuffix, grounds.many_snapshots, 60, "Acknowledged Entries Stay"
     ),
@@ -151,48 +151,58 @@ MUTANTS = (
     ),
     Mutant(
         34,
-        System(state=state.RestoresIntoOldState),
+        System(state=state.MergesSnapshotIntoOldState),
         grounds.many_snapshots_of_a_store,
         ("Equal States",),
         20,
     ),
     _make_raft_mutant(
-        37, raft.ChangesMembersAtOnce, grounds.two_leaders_change_members, 10, "Leader Completeness"
+        37,
+        raft.ChangesMembersBeforeOwnTermCommit,
+        grounds.two_leaders_change_members,
+        10,
+        "Leader Completeness",
     ),
     _make_raft_mutant(
         40, raft.KeepsTruncatedConfiguration, grounds.changing_members, 20, "Latest Configuration"
     ),
     _make_raft_mutant(
-        41, raft.CountsItselfOnceRemoved, grounds.leaders_that_leave, 20, "Leader Completeness"
+        41, raft.CountsRemovedLeaderInQuorum, grounds.leaders_that_leave, 20, "Leader Completeness"
     ),
-    _make_raft_mutant(42, raft.CountsContactOfNonvoters, grounds.idle_observers, 40, "Leader Lease"),
-    _make_raft_mutant(43, raft.AcceptsWritesWhileHandingOver, grounds.a_transfer_under_load, 10, "Liveness"),
+    _make_raft_mutant(42, raft.CountsNonvotersForLease, grounds.idle_observers, 40, "Leader Lease"),
+    _make_raft_mutant(
+        43, raft.AcceptsWritesDuringLeaderTransfer, grounds.a_transfer_under_load, 10, "Liveness"
+    ),
     _make_raft_mutant(44, raft.ReadsWithoutQuorumRound, grounds.mixed_faults, 40, "Linearizable Read"),
     _make_raft_mutant(46, raft.ReadsBeforeOwnTermCommit, grounds.mixed_faults, 20, "Linearizable Read"),
     _make_raft_mutant(48, raft.LeasesWithoutMargin, grounds.skewed_clocks, 60, "Leader Lease"),
-    _make_raft_mutant(50, raft.KeepsLeaseWhileHandingOver, grounds.handing_over, 20, "Leader Lease"),
+    _make_raft_mutant(50, raft.KeepsLeaseDuringLeaderTransfer, grounds.handing_over, 20, "Leader Lease"),
     _make_gossip_mutant(
         63, gossip.RefutesFromItsOwnIncarnation, grounds.restart_after_many_lives, 2, "Convergence"
     ),
-    _make_gossip_mutant(64, gossip.ForgetsLaterDeaths, grounds.news_in_any_order, 100, "Last Word"),
+    _make_gossip_mutant(64, gossip.IgnoresNewerDeadUpdates, grounds.news_in_any_order, 100, "Last Word"),
     _make_gossip_mutant(
-        65, gossip.BelievesOldLife, grounds.a_member_fails, 4, "Alive Overrides Only When Newer"
+        65, gossip.AcceptsStaleAliveUpdates, grounds.a_member_fails, 4, "Alive Overrides Only When Newer"
     ),
     _make_gossip_mutant(67, gossip.NoIndirectProbes, grounds.one_bad_link, 2, "No False Suspicion"),
-    _make_gossip_mutant(68, gossip.TakesAnyAck, grounds.late_acks, 10, "Detection"),
-    _make_gossip_mutant(69, gossip.NeverDoubtsItself, grounds.a_deaf_member, 2, "Slow to Accuse"),
-    _make_gossip_mutant(70, gossip.RestartsSuspicions, grounds.a_member_fails, 4, "Suspicions End"),
-    _make_gossip_mutant(71, gossip.BuriesByHearsay, grounds.a_healed_partition, 4, "No False Failure"),
-    _make_gossip_mutant(73, gossip.TakesLeavingForFailing, grounds.a_graceful_leave, 2, "Leaving"),
-    _make_gossip_mutant(74, gossip.SaysThingsOnce, grounds.an_event_under_loss, 2, "Spread"),
+    _make_gossip_mutant(68, gossip.AcceptsAckOfAnyProbe, grounds.late_acks, 10, "Detection"),
+    _make_gossip_mutant(69, gossip.NeverAdjustsHealthScore, grounds.a_deaf_member, 2, "Slow to Accuse"),
+    _make_gossip_mutant(70, gossip.RestartsSuspicionTimer, grounds.a_member_fails, 4, "Suspicions End"),
     _make_gossip_mutant(
-        75, gossip.WritesCountsInOneByte, grounds.a_storm_of_events, 4, "Well-Formed Packets"
+        71, gossip.MarksDeadWithoutSuspicion, grounds.a_healed_partition, 4, "No False Failure"
+    ),
+    _make_gossip_mutant(73, gossip.MarksLeavingMemberAsFailed, grounds.a_graceful_leave, 2, "Leaving"),
+    _make_gossip_mutant(74, gossip.NeverRetransmitsBroadcasts, grounds.an_event_under_loss, 2, "Spread"),
+    _make_gossip_mutant(
+        75, gossip.OverflowsPacketMessageCount, grounds.a_storm_of_events, 4, "Well-Formed Packets"
     ),
     _make_gossip_mutant(76, gossip.ProbesAtRandom, grounds.one_bad_link, 2, "Probes in Turn"),
-    _make_gossip_mutant(77, gossip.LetsNamesBeTaken, grounds.a_name_is_claimed, 2, "No Invented Incarnation"),
-    _make_gossip_mutant(77, gossip.NeverLetsNamesMove, grounds.a_name_moves, 2, "Name Ownership"),
+    _make_gossip_mutant(
+        77, gossip.AllowsTakeoverOfLiveMemberName, grounds.a_name_is_claimed, 2, "No Invented Incarnation"
+    ),
+    _make_gossip_mutant(77, gossip.RejectsNewAddressAfterLeave, grounds.a_name_moves, 2, "Name Ownership"),
     _make_gossip_mutant(0, gossip.NeverRefutes, grounds.a_healed_partition, 4, "Convergence"),
-    _make_raft_mutant(0, raft.RefusesBeforeSync, grounds.new_servers, 10, "Answered Terms Stay"),
+    _make_raft_mutant(0, raft.RejectsAppendBeforeSyncingTerm, grounds.new_servers, 10, "Answered Terms Stay"),
     _make_raft_mutant(0, raft.AcknowledgesBeforeReplication, grounds.mixed_faults, 20, "Leader Completeness"),
 )
 

@@ -87,7 +87,7 @@ def other_image(tmp_path: Path) -> Callable[..., Path]:
         found = [path for path in map(shutil.which, ("sh", "cat", "ls", *programs)) if path]
         _, libraries = bundle.find_libraries(found)
         with tarfile.open(folder / "root.tar", "w") as tar:
-            bundle.pack(tar, "", [*found, *libraries, "/etc/passwd"])
+            bundle.add_files_to_tar(tar, "", [*found, *libraries, "/etc/passwd"])
         (folder / "Dockerfile").write_text(
             "FROM scratch\nADD root.tar /\nENV KIND=other PATH=/usr/bin:/bin\n"
         )

@@ -20,7 +20,7 @@ import pytest
 from splitbrain.harness import options as run_options
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.worlds import Exit, SetupError, conformance
-from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS, PROBE_ARGUMENTS, Probes
+from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS, PROBE_ARGUMENTS, ProbeClient
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, find_containers
 from splitbrain.harness.worlds.docker.cluster import Docker
 from splitbrain.harness.worlds.docker.engine import Engine
@@ -148,7 +148,7 @@ def lent(probes: None, on_the_engines_machine: OnTheEnginesMachine) -> Iterator[
     ],
 )
 def test_it_conforms(
-    check: conformance.Check,
+    check: conformance.ConformanceCheck,
     lent: LentAdopted,
     on_the_engines_machine: OnTheEnginesMachine,
     tmp_path: Path,
@@ -186,7 +186,7 @@ def test_a_cut_holds_on_every_network_that_two_containers_share_and_over_restart
         (inspected,) = json.loads(engine.docker("inspect", name).stdout)
         return inspected["NetworkSettings"]["Networks"][BESIDE]["IPAddress"]
 
-    async def passes(probes: Probes, tag: str) -> bool:
+    async def passes(probes: ProbeClient, tag: str) -> bool:
         await probes.ask("n1", "send", beside(CONTAINERS[1]), tag, 5)
         await probes.ask("n2", "send", beside(CONTAINERS[0]), tag, 5)
         async with asyncio.timeout(PATIENCE_SECONDS):
@@ -196,7 +196,7 @@ def test_a_cut_holds_on_every_network_that_two_containers_share_and_over_restart
 
     async def scenario() -> None:
         cluster = await lent.open(NODES, tmp_path)
-        probes = Probes(cluster)
+        probes = ProbeClient(cluster)
         await probes.start()
         assert await passes(probes, "whole")
         await cluster.cut([("n1", "n2")])

@@ -15,7 +15,7 @@ def test_links_lead_to_files_of_the_same_folder(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "loader")
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as tar:
-        bundle.pack(tar, "ours", [str(tmp_path / "link")])
+        bundle.add_files_to_tar(tar, "ours", [str(tmp_path / "link")])
     packed.seek(0)
     with tarfile.open(fileobj=packed) as tar:
         tar.extraction_filter = lambda member, path: member  # the archive is this test's own

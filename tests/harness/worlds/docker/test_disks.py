@@ -38,6 +38,9 @@ IN_CI = "a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not"
     ids=[one.name for one in CHECKS],
 )
 def test_it_conforms(
-    check: conformance.Check, lent: Lent, on_the_engines_machine: OnTheEnginesMachine, tmp_path: Path
+    check: conformance.ConformanceCheck,
+    lent: Lent,
+    on_the_engines_machine: OnTheEnginesMachine,
+    tmp_path: Path,
 ) -> None:
     on_the_engines_machine(check(lent, tmp_path))

@@ -60,7 +60,7 @@ def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
     ids=str,
 )
 def test_it_conforms(
-    check: conformance.Check,
+    check: conformance.ConformanceCheck,
     lent: Lent,
     on_the_engines_machine: OnTheEnginesMachine,
     tmp_path: Path,
@@ -71,7 +71,7 @@ def test_it_conforms(
 
 @pytest.mark.nightly
 def test_several_runs_go_on_side_by_side(on_the_engines_machine: OnTheEnginesMachine, tmp_path: Path) -> None:
-    async def test(check: conformance.Check, places: asyncio.Semaphore) -> None:
+    async def test(check: conformance.ConformanceCheck, places: asyncio.Semaphore) -> None:
         async with places:
             (tmp_path / check.name).mkdir()
             await check(Docker(), tmp_path / check.name)
@@ -101,7 +101,7 @@ ELSEWHERE = (
     ],
 )
 def test_it_conforms_on_an_engine_whose_network_is_elsewhere(
-    check: conformance.Check, engine: PrivateEngine, tmp_path: Path
+    check: conformance.ConformanceCheck, engine: PrivateEngine, tmp_path: Path
 ) -> None:
     asyncio.run(check(Docker(), tmp_path))
 
@@ -158,13 +158,13 @@ def test_another_system_runs_in_its_own_image(
 HARNESS = """
 import asyncio, sys
 from pathlib import Path
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.docker.cluster import Docker
 
 async def main():
     print("open", flush=True)
     cluster = await Docker().open(("n1", "n2", "n3"), Path(sys.argv[1]))
-    await Probes(cluster).start()
+    await ProbeClient(cluster).start()
     await cluster.cut([("n1", "n2")])
     print("cut", flush=True)
     await cluster.pause("n3")

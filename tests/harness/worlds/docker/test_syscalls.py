@@ -31,6 +31,9 @@ def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
     "check", [one for one in conformance.CHECKS if one.needs & SYSCALL_CAPABILITIES], ids=str
 )
 def test_it_conforms(
-    check: conformance.Check, lent: Lent, on_the_engines_machine: OnTheEnginesMachine, tmp_path: Path
+    check: conformance.ConformanceCheck,
+    lent: Lent,
+    on_the_engines_machine: OnTheEnginesMachine,
+    tmp_path: Path,
 ) -> None:
     on_the_engines_machine(check(lent, tmp_path))

@@ -264,7 +264,7 @@ def test_a_run_that_begins_meanwhile_is_not_cleaned_away(monkeypatch: pytest.Mon
         networks.append({"Id": "network of the new run", "Name": "n", "Labels": {RUN: "new"}})
 
     engine: Any = SimpleNamespace(api=Api(), translate_errors=lambda what: _quiet(), remove=remove)
-    list(leftovers.clean(engine))
+    list(leftovers.remove_leftovers(engine))
     assert removed == []
 
 

@@ -19,7 +19,7 @@ from splitbrain.harness.worlds.sim.probe import ARGV
 
 
 @pytest.mark.parametrize("check", conformance.list_applicable_checks(Sim()), ids=str)
-def test_it_conforms(check: conformance.Check, tmp_path: Path) -> None:
+def test_it_conforms(check: conformance.ConformanceCheck, tmp_path: Path) -> None:
     world = Sim()
     world.run(check(world, tmp_path, ARGV))
 

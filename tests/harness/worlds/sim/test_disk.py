@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import CrashStep
 from splitbrain.harness.worlds.sim.departures import EventFaultDecider
-from splitbrain.harness.worlds.sim.disk import SECTOR_BYTES, SYNC_NS, TAIL_BYTES, Disk, ProcessDisk
+from splitbrain.harness.worlds.sim.disk import SECTOR_BYTES, SYNC_NS, TAIL_BYTES, Disk, ProcessDiskView
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SECOND = 1_000_000_000
 
-Work = Callable[[ProcessDisk], Coroutine[Any, Any, Any]]
+Work = Callable[[ProcessDiskView], Coroutine[Any, Any, Any]]
 
 
 class Machine:
@@ -138,7 +138,7 @@ def test_a_flush_takes_the_disks_time(simulate: Simulate) -> None:
     async def scenario(loop: SimulatedLoop) -> None:
         machine = Machine(loop)
 
-        async def work(disk: ProcessDisk) -> None:
+        async def work(disk: ProcessDiskView) -> None:
             disk.append("log", b"one")
             await disk.sync("log")
             assert loop.now_ns == SYNC_NS
@@ -216,7 +216,7 @@ def test_after_a_power_cut_every_file_is_as_a_real_disk_could_have_left_it_and_w
         machine, models = Machine(loop, seed), {"a": Model(), "b": Model()}
         written = 0
 
-        async def do(disk: ProcessDisk, what: str, name: str, argument: Any) -> None:
+        async def do(disk: ProcessDiskView, what: str, name: str, argument: Any) -> None:
             nonlocal written
             model = models[name]
             now = model.states[-1]
@@ -278,7 +278,7 @@ def test_the_model_knows_what_a_disk_cannot_leave() -> None:
 
 
 def test_everything_that_a_power_cut_may_leave_does_happen(simulate: Simulate) -> None:
-    async def work(disk: ProcessDisk) -> None:
+    async def work(disk: ProcessDiskView) -> None:
         disk.append("log", b"a" * 1000)
         await disk.sync("log")
         disk.append("log", b"b" * 1000)
@@ -299,7 +299,7 @@ def test_everything_that_a_power_cut_may_leave_does_happen(simulate: Simulate) -
 
 
 def test_synced_files_and_replacements_survive_as_a_whole(simulate: Simulate) -> None:
-    async def work(disk: ProcessDisk) -> None:
+    async def work(disk: ProcessDiskView) -> None:
         disk.append("log", b"a" * 5000)
         await disk.sync("log")
         await disk.replace("snapshot", b"b" * 5000)
@@ -314,7 +314,7 @@ def test_synced_files_and_replacements_survive_as_a_whole(simulate: Simulate) ->
 
 
 def test_a_replacement_that_a_power_cut_meets_half_way_is_old_or_new(simulate: Simulate) -> None:
-    async def work(disk: ProcessDisk) -> None:
+    async def work(disk: ProcessDiskView) -> None:
         await disk.replace("snapshot", b"old" * 1000)
         await disk.replace("snapshot", b"new" * 1000)
 
@@ -324,7 +324,7 @@ def test_a_replacement_that_a_power_cut_meets_half_way_is_old_or_new(simulate: S
 
 
 def test_a_sync_covers_what_was_written_before_it_began_and_only_that(simulate: Simulate) -> None:
-    async def work(disk: ProcessDisk) -> None:
+    async def work(disk: ProcessDiskView) -> None:
         disk.append("log", b"a" * 10)
         sync = asyncio.create_task(disk.sync("log"))
         await asyncio.sleep(0)
@@ -337,7 +337,7 @@ def test_a_sync_covers_what_was_written_before_it_began_and_only_that(simulate: 
 
 
 def test_syncs_that_overlap_cover_each_what_was_there_when_it_began(simulate: Simulate) -> None:
-    async def work(disk: ProcessDisk) -> None:
+    async def work(disk: ProcessDiskView) -> None:
         disk.append("log", b"a")
         first = asyncio.create_task(disk.sync("log"))
         await asyncio.sleep(0.0005)
@@ -355,7 +355,7 @@ def test_syncs_that_overlap_cover_each_what_was_there_when_it_began(simulate: Si
 def test_a_process_that_dies_while_it_replaces_finds_the_old_or_the_new_and_it_may_yet_change_back(
     simulate: Simulate,
 ) -> None:
-    async def work(disk: ProcessDisk) -> None:
+    async def work(disk: ProcessDiskView) -> None:
         await disk.replace("snapshot", b"old")
         await disk.replace("snapshot", b"new")
 
@@ -379,7 +379,7 @@ def test_a_process_that_dies_while_it_syncs_has_synced_nothing(simulate: Simulat
     async def scenario(loop: SimulatedLoop) -> None:
         machine = Machine(loop, 3)
 
-        async def work(disk: ProcessDisk) -> None:
+        async def work(disk: ProcessDiskView) -> None:
             disk.append("log", b"a")
             await disk.sync("log")
 
@@ -398,7 +398,7 @@ def test_a_process_that_dies_while_it_syncs_has_synced_nothing(simulate: Simulat
 
 def test_the_dead_write_nothing_and_hear_of_nothing(simulate: Simulate) -> None:
     async def scenario(loop: SimulatedLoop) -> None:
-        async def work(disk: ProcessDisk) -> None:
+        async def work(disk: ProcessDiskView) -> None:
             disk.append("log", b"alive")
             await disk.sync("log")
             loop.kill(machine.process)
@@ -451,7 +451,7 @@ def test_every_step_of_writing_is_told_with_what_is_written(simulate: Simulate) 
         machine = Machine(loop)
         machine.disk.on_step = lambda *step: steps.append((loop.now_ns // SYNC_NS, *step))
 
-        async def work(disk: ProcessDisk) -> None:
+        async def work(disk: ProcessDiskView) -> None:
             disk.append("log", b"a")
             disk.append("log", b"b")
             await disk.sync("log")
@@ -485,7 +485,7 @@ def test_a_power_cut_at_a_step_is_exactly_there(step: CrashStep, call: str, simu
                     moments.append(loop.now_ns)
                     machine.cut_power()
 
-            async def work(disk: ProcessDisk) -> None:
+            async def work(disk: ProcessDiskView) -> None:
                 if call == "sync":
                     disk.append("log", b"new")
                     await disk.sync("log")
@@ -517,7 +517,7 @@ def test_on_a_full_disk_appends_fail_having_written_a_part_and_the_rest_goes_on(
     async def scenario(loop: SimulatedLoop) -> None:
         machine = Machine(loop)
 
-        async def work(disk: ProcessDisk) -> None:
+        async def work(disk: ProcessDiskView) -> None:
             disk.append("log", b"before ")
             machine.disk.condition = "full"
             for _ in range(20):
@@ -553,7 +553,7 @@ def test_on_a_failing_disk_flushes_fail_and_what_they_should_have_written_is_nev
         async def scenario(loop: SimulatedLoop) -> bytes:
             machine = Machine(loop, seed)
 
-            async def work(disk: ProcessDisk) -> None:
+            async def work(disk: ProcessDiskView) -> None:
                 await disk.replace("log", b"safe ")
                 disk.append("log", b"a" * 2000)
                 machine.disk.condition = "failing"
@@ -586,7 +586,7 @@ def test_on_a_failing_disk_what_was_to_be_replaced_is_old_or_new_and_the_new_is_
         async def scenario(loop: SimulatedLoop) -> tuple[bytes, bytes]:
             machine = Machine(loop, seed)
 
-            async def work(disk: ProcessDisk) -> bytes:
+            async def work(disk: ProcessDiskView) -> bytes:
                 await disk.replace("snapshot", b"old")
                 machine.disk.condition = "failing"
                 with pytest.raises(OSError, match="Input/output error") as failed:
@@ -609,7 +609,7 @@ def test_a_slow_disk_departs_from_its_time_now_and_then(simulate: Simulate) -> N
     async def scenario(loop: SimulatedLoop) -> None:
         machine = Machine(loop)
 
-        async def work(disk: ProcessDisk) -> None:
+        async def work(disk: ProcessDiskView) -> None:
             for number in range(100):
                 machine.disk.condition = "slow" if number < 50 else "ordinary"
                 began = loop.now_ns

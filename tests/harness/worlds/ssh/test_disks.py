@@ -34,5 +34,5 @@ CHECKS = [
 
 @pytest.mark.nightly  # CI has a power cut on a host that has only iptables (test_lacking.py)
 @pytest.mark.parametrize("check", CHECKS, ids=str)
-def test_it_conforms(check: conformance.Check, with_disks: Lent, run: Run, tmp_path: Path) -> None:
+def test_it_conforms(check: conformance.ConformanceCheck, with_disks: Lent, run: Run, tmp_path: Path) -> None:
     run(check(with_disks, tmp_path))

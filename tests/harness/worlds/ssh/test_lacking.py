@@ -147,7 +147,7 @@ def test_links_are_cut_and_hosts_silenced_by_iptables(
             lab.on(name, "ln -sf /run/no /etc/alternatives/ip6tables")
 
     async def body(cluster: SshCluster) -> None:
-        probes = conformance.Probes(cluster)
+        probes = conformance.ProbeClient(cluster)
         await probes.start("n1", "n2")
         await cluster.cut([("n1", "n2")])
         await probes.assert_only_links_work([("n2", "n1")])

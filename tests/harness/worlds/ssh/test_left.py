@@ -26,7 +26,7 @@ HARNESS = """
 import asyncio, sys
 from pathlib import Path
 from splitbrain.harness.worlds import Shape
-from splitbrain.harness.worlds.conformance import Probes
+from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.ssh import watchdog
 from splitbrain.harness.worlds.ssh.cluster import Ssh
 
@@ -38,7 +38,7 @@ async def main():
     print("open", flush=True)
     cluster = await world.open(("n1", "n2", "n3"), Path(sys.argv[1]))
     print("upload", flush=True)
-    await Probes(cluster).start()
+    await ProbeClient(cluster).start()
     await cluster.cut([("n1", "n2")])
     await cluster.shape({("n2", "n3"): Shape(lost=0.5)})
     print("cut", flush=True)
@@ -199,7 +199,7 @@ def test_cuts_of_a_run_whose_processes_were_all_killed_are_gone_in_the_next(
         lab.on("web2", "pkill -KILL python")
 
     async def look(cluster: SshCluster) -> None:
-        probes = conformance.Probes(cluster)
+        probes = conformance.ProbeClient(cluster)
         await probes.start("n1", "n2")
         await probes.assert_only_links_work([("n1", "n2"), ("n2", "n1")])
 

@@ -34,12 +34,14 @@ CHECKS = [
 
 
 @pytest.mark.parametrize("check", [one for one in CHECKS if not one.closes_cluster], ids=str)
-def test_it_conforms(check: conformance.Check, lent: Lent, run: Run, tmp_path: Path) -> None:
+def test_it_conforms(check: conformance.ConformanceCheck, lent: Lent, run: Run, tmp_path: Path) -> None:
     run(check(lent, tmp_path))
 
 
 @pytest.mark.parametrize("check", [one for one in CHECKS if one.closes_cluster], ids=str)
-def test_it_ends_as_it_must(check: conformance.Check, lab: Lab, free: None, run: Run, tmp_path: Path) -> None:
+def test_it_ends_as_it_must(
+    check: conformance.ConformanceCheck, lab: Lab, free: None, run: Run, tmp_path: Path
+) -> None:
     run(check(world(lab.config), tmp_path))
 
 
@@ -93,7 +95,7 @@ def test_hosts_behind_another_one_are_reached_by_an_ordinary_user_with_sudo(
     file.write_text(behind + lab.settings("web1"))
 
     async def body(cluster: SshCluster) -> None:
-        probes = conformance.Probes(cluster)
+        probes = conformance.ProbeClient(cluster)
         await probes.start("n1", "n2")
         assert await probes.find_working_links([("n1", "n2"), ("n2", "n1")]) == {("n1", "n2"), ("n2", "n1")}
         assert (await cluster.run("n1", ["id", "-un"])).stdout == b"root\n"
@@ -127,7 +129,7 @@ def test_a_host_is_cut_off_by_the_address_that_was_said_too(
     )
 
     async def body(cluster: SshCluster) -> None:
-        probes = conformance.Probes(cluster)
+        probes = conformance.ProbeClient(cluster)
         await probes.start("n1", "n2")
         await probes.assert_only_links_work([("n1", "n2"), ("n2", "n1")])
         await cluster.cut([("n1", "n2")])
@@ -143,7 +145,7 @@ def test_a_harness_on_a_nodes_own_host_is_not_cut_off_with_it(lab: Lab, free: No
     async def scenario() -> None:
         cluster = await world(lab.config).open(("n1", "n2"), tmp_path)
         try:
-            probes = conformance.Probes(cluster)
+            probes = conformance.ProbeClient(cluster)
             await probes.start("n1", "n2")
             await cluster.cut([("n1", "n2")])
             assert await probes.ask("n2", "pid")

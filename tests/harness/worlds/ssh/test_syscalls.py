@@ -35,5 +35,5 @@ def watched(lab: Lab, lent: Lent, run: Run) -> Iterator[Lent]:
 @pytest.mark.parametrize(
     "check", [one for one in conformance.CHECKS if one.needs & SYSCALL_CAPABILITIES], ids=str
 )
-def test_it_conforms(check: conformance.Check, watched: Lent, run: Run, tmp_path: Path) -> None:
+def test_it_conforms(check: conformance.ConformanceCheck, watched: Lent, run: Run, tmp_path: Path) -> None:
     run(check(watched, tmp_path))

@@ -59,9 +59,9 @@ def names_in(folder: upload.DirectoryToUpload | None) -> list[str]:
 def test_a_library_that_was_changed_goes_over_again(library: Path) -> None:
     (library / "edited.py").write_text("one")
     install(library, "edited", "edited.py")
-    before = upload.make_client_directory("edited", KIND)
+    before = upload.bundle_client_for_upload("edited", KIND)
     (library / "edited.py").write_text("another")
-    after = upload.make_client_directory("edited", KIND)
+    after = upload.bundle_client_for_upload("edited", KIND)
     assert before is not None and after is not None and before.name != after.name
 
 
@@ -73,13 +73,13 @@ def test_one_that_is_installed_to_be_edited_goes_over_with_its_sources(
     monkeypatch.syspath_prepend(str(tmp_path / "sources"))
     (library / "__editable__.pointed-0.1.pth").write_text(str(tmp_path / "sources"))
     install(library, "pointed", "__editable__.pointed-0.1.pth")
-    assert names_in(upload.make_client_directory("pointed", KIND)) == ["pointed.py"]
+    assert names_in(upload.bundle_client_for_upload("pointed", KIND)) == ["pointed.py"]
 
 
 def test_a_folder_without_init_goes_over(library: Path) -> None:
     (library / "mine").mkdir()
     (library / "mine" / "client.py").touch()
-    assert names_in(upload.make_client_directory("mine", KIND)) == ["mine/client.py"]
+    assert names_in(upload.bundle_client_for_upload("mine", KIND)) == ["mine/client.py"]
 
 
 def test_declared_packages_go_over_with_their_dependencies_and_nothing_else(library: Path) -> None:
@@ -90,7 +90,7 @@ def test_declared_packages_go_over_with_their_dependencies_and_nothing_else(libr
     with (library / "wanted-0.1.dist-info" / "METADATA").open("a") as metadata:
         for requirement in ("needed>=0.1", "optional; extra == 'more'", "absent; os_name == 'nt'"):
             metadata.write(f"Requires-Dist: {requirement}\n")
-    folder = upload.make_libraries_directory(packages.require_installed(["wanted", "plain", "json"]), KIND)
+    folder = upload.bundle_libraries_for_upload(packages.require_installed(["wanted", "plain", "json"]), KIND)
     assert names_in(folder) == ["needed.py", "plain.py", "wanted.py"]
 
 
@@ -113,10 +113,10 @@ def test_a_package_without_a_wheel_fails_only_when_it_is_imported(monkeypatch, t
 
 
 def test_another_python_has_libraries_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    before = upload.make_libraries_directory(packages.require_installed(Proconsul.packages), KIND).name
+    before = upload.bundle_libraries_for_upload(packages.require_installed(Proconsul.packages), KIND).name
     monkeypatch.setattr(sys, "implementation", SimpleNamespace(cache_tag="cpython-399"))
     assert (
-        upload.make_libraries_directory(
+        upload.bundle_libraries_for_upload(
             packages.require_installed(Proconsul.packages), {**KIND, "implementation": "cpython-399"}
         ).name
         != before
@@ -129,10 +129,10 @@ def test_a_host_of_another_kind_gets_wheels_of_its_own(machine: str, libc: list[
     if "\t00000000\t" not in ROUTES.read_text():
         pytest.skip("pip needs the network outside: `.ci/run --nightly` does this test there")
     kind = {"python": [3, 12], "implementation": "cpython-312", "machine": machine, "libc": libc}
-    folder = upload.make_libraries_directory(packages.require_installed(Proconsul.packages), kind)
+    folder = upload.bundle_libraries_for_upload(packages.require_installed(Proconsul.packages), kind)
     assert (
         folder.name
-        != upload.make_libraries_directory(
+        != upload.bundle_libraries_for_upload(
             packages.require_installed(Proconsul.packages), {**kind, "machine": "ppc64le"}
         ).name
     )
@@ -144,14 +144,14 @@ def test_a_host_of_another_kind_gets_wheels_of_its_own(machine: str, libc: list[
 def test_a_library_that_cannot_be_had_is_an_error_and_not_silence(
     opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    known = upload.make_client_directory
+    known = upload.bundle_client_for_upload
 
     def refuse(name: str, kind: Any) -> upload.DirectoryToUpload | None:
         if name == "no_such_library_anywhere":
             raise SetupError("pip has no wheels")
         return known(name, kind)
 
-    monkeypatch.setattr(upload, "make_client_directory", refuse)
+    monkeypatch.setattr(upload, "bundle_client_for_upload", refuse)
 
     async def body(cluster: SshCluster) -> None:
         with pytest.raises(ClientError, match="pip has no wheels"):

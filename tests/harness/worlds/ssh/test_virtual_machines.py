@@ -92,7 +92,11 @@ def test_what_a_kernel_can_do_is_known_before_a_run(machines: VirtualMachines) -
 
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 def test_it_conforms(
-    check: conformance.Check, machines: VirtualMachines, lent: Lent, runner: asyncio.Runner, tmp_path: Path
+    check: conformance.ConformanceCheck,
+    machines: VirtualMachines,
+    lent: Lent,
+    runner: asyncio.Runner,
+    tmp_path: Path,
 ) -> None:
     if check.closes_cluster:
         runner.run(lent.end())  # one run has a host at a time
@@ -116,7 +120,7 @@ def test_a_machines_own_clock_is_set_off_and_right_again_at_the_end(
     async def scenario() -> None:
         before = {node: off(node) for node in ("n1", "n2")}
         cluster = await there.open(("n1", "n2", "n3"), tmp_path)
-        await conformance.Probes(cluster).start("n1")
+        await conformance.ProbeClient(cluster).start("n1")
         for offset in (-7200.0, 7200.0):
             await cluster.set_clock("n1", Skew(offset))
             for told in (off("n1"), await cluster.read_clock("n1")):
@@ -192,7 +196,7 @@ async def main():
     await cluster.shape({("n1", "n2"): Shape(twice=1.0), ("n3", "n2"): Shape(lost=1.0)})
     for name in CHECKS:
         check = next(one for one in conformance.CHECKS if one.name == name)
-        await check.body(conformance.Probes(cluster))
+        await check.body(conformance.ProbeClient(cluster))
         await cluster.cut([])
         await cluster.shape({})
         assert "netem" not in queues()
@@ -210,12 +214,12 @@ def test_namespaces_have_their_links_shaped_by_netem_where_the_kernel_has_it(
 ) -> None:
     async def scenario() -> None:
         cluster: Any = await lent.open(("n1", "n2", "n3"), tmp_path)
-        netlink = delivery.make_client_directory("pyroute2", cluster._machines["n1"].kind)
+        netlink = delivery.bundle_client_for_upload("pyroute2", cluster._machines["n1"].kind)
         assert netlink is not None
         await cluster.write("n1", "netlink", netlink.build_archive())
         home = cluster.get_home_directory("n1")
         (await cluster.run("n1", ["tar", "-xzf", f"{home}/netlink", f"--directory={home}"], 100)).check()
-        path = f"PYTHONPATH={delivery.make_harness_directory().path}:{home}"
+        path = f"PYTHONPATH={delivery.bundle_harness_for_upload().path}:{home}"
         done = await cluster.run("n1", ["env", path, "python3", "-c", NAMESPACES, f"{home}/data"], 900)
         assert (done.returncode, done.stdout) == (0, b"netem\n"), done.stderr.decode()[-2000:]
         await cluster.close()

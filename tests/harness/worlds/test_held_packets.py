@@ -1,4 +1,5 @@
-"""The gate's queues, with crafted packets. The conformance suite shows that kernels accept the pieces."""
+"""The queues of held packets, with crafted packets. The conformance suite shows that kernels accept the
+pieces."""
 
 import math
 import struct
@@ -6,7 +7,7 @@ import struct
 import pytest
 
 from splitbrain.harness.worlds import Shape
-from splitbrain.harness.worlds.links.message_gate import QUEUE_PACKETS_MAX, MessageGates
+from splitbrain.harness.worlds.links.held_packets import QUEUE_PACKETS_MAX, HeldPacketQueues
 
 HELD, TRICKLING = {"link": Shape(held=True)}, {"link": Shape(trickle_ms=1.0)}
 ACK, FIN, SYN = 0x10, 0x11, 0x02
@@ -39,18 +40,18 @@ def parse_segment(packet):
 
 
 def hold(*packets):
-    gates = MessageGates()
-    gates.configure(HELD, 0.0)
-    assert all(gates.try_to_hold_frame("link", packet, 0.0) for packet in packets)
-    assert gates.find_next_release_time() == math.inf
-    return gates
+    queues = HeldPacketQueues()
+    queues.configure(HELD, 0.0)
+    assert all(queues.try_to_hold_frame("link", packet, 0.0) for packet in packets)
+    assert queues.find_next_release_time() == math.inf
+    return queues
 
 
-def trickle(gates):
-    assert gates.configure(TRICKLING, 1.0) == []
+def trickle(queues):
+    assert queues.configure(TRICKLING, 1.0) == []
     pieces = []
-    while (now := gates.find_next_release_time()) < math.inf:
-        pieces += [parse_segment(frame) for _, frame in gates.release_due_frames(now)]
+    while (now := queues.find_next_release_time()) < math.inf:
+        pieces += [parse_segment(frame) for _, frame in queues.release_due_frames(now)]
     return pieces
 
 
@@ -64,10 +65,10 @@ def test_connections_overtake_each_other_and_keep_their_own_order():
 @pytest.mark.parametrize("version", [4, 6])
 def test_a_merged_segment_is_split_like_the_smallest_and_ends_with_its_fin(version):
     first, text = 2**32 - 70, bytes(range(121))
-    gates = hold(
+    queues = hold(
         build_segment(1, first, bytes(50), ACK, version), build_segment(1, first + 50, text, FIN, version)
     )
-    assert trickle(gates) == [
+    assert trickle(queues) == [
         (1, first, bytes(50), ACK),
         (1, first + 50, text[:50], ACK),
         (1, 30, text[50:100], ACK),
@@ -89,13 +90,13 @@ def test_other_links_and_segments_without_data_pass(link, flags, payload):
 
 def test_an_opened_link_gets_everything_in_packets_that_need_no_offload():
     text = bytes(range(250)) * 100
-    gates = hold(build_segment(1, 0, text))
-    packets = [frame for _, frame in gates.configure({}, 1.0)]
+    queues = hold(build_segment(1, 0, text))
+    packets = [frame for _, frame in queues.configure({}, 1.0)]
     assert max(map(len, packets)) <= 1280
     assert b"".join(parse_segment(packet)[2] for packet in packets) == text
-    assert gates.configure({}, 2.0) == []
+    assert queues.configure({}, 2.0) == []
 
 
 def test_a_queue_is_bounded():
-    gates = hold(*(number.to_bytes(30) for number in range(QUEUE_PACKETS_MAX + 5)))
-    assert len(gates.configure({}, 1.0)) == QUEUE_PACKETS_MAX
+    queues = hold(*(number.to_bytes(30) for number in range(QUEUE_PACKETS_MAX + 5)))
+    assert len(queues.configure({}, 1.0)) == QUEUE_PACKETS_MAX

@@ -1,6 +1,6 @@
 """Holds the packets of a link, and releases them in a random order (`Shape.held` and `Shape.trickle_ms`).
 
-`links.switch` and `ssh.nfqueue` both pass their packets through `MessageGates`.
+`links.switch` and `ssh.nfqueue` both pass their packets through `HeldPacketQueues`.
 
 Rules
 -----
@@ -41,7 +41,7 @@ _SEQUENCE_SPACE = 1 << 32
 _Link = TypeVar("_Link", bound=Hashable)
 
 
-class _Segment(NamedTuple):
+class _TcpSegment(NamedTuple):
     """A TCP segment."""
 
     ip_header: bytes
@@ -49,7 +49,7 @@ class _Segment(NamedTuple):
     payload: bytes
 
     @classmethod
-    def parse(cls, packet: bytes) -> _Segment | None:
+    def parse(cls, packet: bytes) -> _TcpSegment | None:
         """Return the segment in an IP packet, or None if the packet is not TCP."""
         if len(packet) < 40 or packet[0] >> 4 not in (4, 6):
             return None
@@ -76,14 +76,14 @@ class _Segment(NamedTuple):
         """The number of sequence numbers that the payload and a FIN take."""
         return len(self.payload) + (self.tcp_header[13] & _FIN)
 
-    def split(self, size: int) -> tuple[_Segment, _Segment]:
+    def split(self, size: int) -> tuple[_TcpSegment, _TcpSegment]:
         """Return a segment with the first `size` bytes, and one with the rest and any FIN."""
         first, rest = bytearray(self.tcp_header), bytearray(self.tcp_header)
         first[13] &= ~_FIN
         rest[4:8] = ((self.sequence + size) % _SEQUENCE_SPACE).to_bytes(4)
         return (
-            _Segment(self.ip_header, bytes(first), self.payload[:size]),
-            _Segment(self.ip_header, bytes(rest), self.payload[size:]),
+            _TcpSegment(self.ip_header, bytes(first), self.payload[:size]),
+            _TcpSegment(self.ip_header, bytes(rest), self.payload[size:]),
         )
 
     def encode(self) -> bytes:
@@ -126,11 +126,11 @@ class _ConnectionQueue:
 
     prefix: bytes
     """The bytes that precede the IP packet in each released frame."""
-    items: deque[_Segment] = field(default_factory=deque)
+    items: deque[_TcpSegment] = field(default_factory=deque)
     due: float = math.inf
     piece_bytes: int = PIECE_BYTES_MAX
 
-    def add(self, segment: _Segment) -> None:
+    def add(self, segment: _TcpSegment) -> None:
         if len(self.items) >= QUEUE_PACKETS_MAX or any(
             _is_segment_contained_in(segment, one) for one in self.items
         ):
@@ -147,11 +147,11 @@ class _ConnectionQueue:
         return self.prefix + segment.encode()
 
 
-def _is_segment_contained_in(segment: _Segment, other: _Segment) -> bool:
+def _is_segment_contained_in(segment: _TcpSegment, other: _TcpSegment) -> bool:
     return (segment.sequence - other.sequence) % _SEQUENCE_SPACE + segment.length <= other.length
 
 
-class MessageGates(Generic[_Link]):
+class HeldPacketQueues(Generic[_Link]):
     """The packets that wait on held and trickling links. Times are those of `time.monotonic`."""
 
     def __init__(self, offload_bytes: int = 0, link_header_bytes: int = 0) -> None:
@@ -163,12 +163,12 @@ class MessageGates(Generic[_Link]):
 
     def configure(self, shapes: Mapping[_Link, Shape], now: float) -> list[tuple[_Link, bytes]]:
         """Set the shapes of all links. Return the frames that waited on links which are now open."""
-        self._shapes = {link: shape for link, shape in shapes.items() if shape.is_gated}
+        self._shapes = {link: shape for link, shape in shapes.items() if shape.is_held_or_trickling}
         flushed = []
         for (link, connection), queue in list(self._queues.items()):
             if link in self._shapes:
                 start_ms = START_GAPS_MAX ** random.random() * self._shapes[link].trickle_ms
-                self._schedule_next_piece(link, queue, now + start_ms / 1000)
+                self._schedule_next_release(link, queue, now + start_ms / 1000)
                 continue
             while queue.items:
                 flushed.append((link, queue.pop_next_frame(is_flushing=True)))
@@ -179,7 +179,7 @@ class MessageGates(Generic[_Link]):
         """Take the frame and return True, or return False if the caller should deliver it now."""
         if link not in self._shapes:
             return False
-        segment = _Segment.parse(frame[self._ip_offset :])
+        segment = _TcpSegment.parse(frame[self._ip_offset :])
         if segment is None:
             queue = self._queues.setdefault((link, b""), _DatagramQueue())
             assert isinstance(queue, _DatagramQueue)
@@ -194,7 +194,7 @@ class MessageGates(Generic[_Link]):
             assert isinstance(queue, _ConnectionQueue)
             queue.add(segment)
         if queue.due == math.inf:
-            self._schedule_next_piece(link, queue, now)
+            self._schedule_next_release(link, queue, now)
         return True
 
     def release_due_frames(self, now: float) -> Iterator[tuple[_Link, bytes]]:
@@ -202,13 +202,15 @@ class MessageGates(Generic[_Link]):
         due = [(link, queue) for (link, _), queue in self._queues.items() if queue.due <= now]
         for link, queue in sorted(due, key=lambda item: item[1].due):
             yield link, queue.pop_next_frame(is_flushing=False)
-            self._schedule_next_piece(link, queue, now)
+            self._schedule_next_release(link, queue, now)
 
     def find_next_release_time(self) -> float:
         """Return when the next piece is due, or infinity."""
         return min((queue.due for queue in self._queues.values()), default=math.inf)
 
-    def _schedule_next_piece(self, link: _Link, queue: _ConnectionQueue | _DatagramQueue, now: float) -> None:
+    def _schedule_next_release(
+        self, link: _Link, queue: _ConnectionQueue | _DatagramQueue, now: float
+    ) -> None:
         shape = self._shapes[link]
         is_waiting = shape.held or not queue.items
         queue.due = math.inf if is_waiting else now + random.expovariate(1000 / shape.trickle_ms)
