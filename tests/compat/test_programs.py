@@ -41,7 +41,7 @@ def test_an_old_adapter_runs_in_a_clone_where_warnings_are_errors(programs, run)
     output = run(f"pytest harness/ {options}", cwd=ROOT, PYTHONPATH=str(programs))
     assert "set-none  valid" in output
     assert "Blanket.promise is deprecated: define splitbrain.System.promises" in output
-    assert "Cluster.directory is deprecated: use splitbrain.Cluster.home" in output
+    assert "Cluster.directory is deprecated: use splitbrain.Cluster.get_home_directory" in output
 
 
 PROMISES = """

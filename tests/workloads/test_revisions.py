@@ -85,7 +85,7 @@ def test_a_store_that_loses_writes_fails(monkeypatch):
 @pytest.mark.parametrize(("first", "polls"), [([], 2), (Refused("broken"), 1), ([{"oldest": 7}], 1)])
 def test_a_watch_is_not_polled_after_an_error_or_its_end(first, polls):
     store = AsyncMock()
-    store.notifications.side_effect = [first, []]
+    store.receive_notifications.side_effect = [first, []]
     client = RevisionsClient(store)
 
     async def run():
@@ -93,7 +93,7 @@ def test_a_watch_is_not_polled_after_an_error_or_its_end(first, polls):
             await asyncio.gather(client.invoke(operation), return_exceptions=True)
 
     asyncio.run(run())
-    assert store.notifications.await_count == polls
+    assert store.receive_notifications.await_count == polls
 
 
 def test_an_adopted_store_is_not_compacted():

@@ -109,7 +109,7 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
 
 
 def test_a_failed_run_that_ctrl_c_ended_is_not_rerun(tmp_path, monkeypatch):
-    def fail_and_absorb_ctrl_c(*arguments, real=work.execute, **options):
+    def fail_and_absorb_ctrl_c(*arguments, real=work.execute_run, **options):
         directory, results = real(*arguments, **options)
         problems = [store.ProblemRecord(kind="interrupted", message="stopped by Ctrl-C")]
         return directory, msgspec.structs.replace(results, outcome="invalid", problems=problems)

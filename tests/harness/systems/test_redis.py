@@ -128,7 +128,9 @@ def test_a_wrong_setting_is_told_in_a_sentence(setting: tuple[str, str], told: s
 @pytest.mark.parametrize("flushed", [False, True])
 def test_collections_are_linearizable_unless_data_is_lost(workload: Any, flushed: bool, port: int) -> None:
     kv = RedisKV([])
-    client = CollectionClient(SimpleNamespace(apply=AsyncMock(side_effect=kv.apply), close=None))
+    client = CollectionClient(
+        SimpleNamespace(apply_to_collection=AsyncMock(side_effect=kv.apply), close=None)
+    )
     events: list[Op] = []
 
     def record(type_: Any, operation: Operation, value: Any) -> None:
