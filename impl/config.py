@@ -252,10 +252,10 @@ class AgentConfig:
     dev: bool = False
 
     def merge_reloadable_settings(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
-        """Merge a newly read configuration, `written`, into a copy of the running one.
+        """Merge a newly read configuration, `written`, into a copy of this running configuration.
 
-        Only the settings that can change at run time are taken over. Returns the copy, and the keys of the
-        other changed settings, which need a restart.
+        The copy gets only the settings that can change at run time. Return the pair (copy, keys), where
+        `keys` names the changed settings that take effect only after a restart.
         """
         taken = replace(self, **{name: getattr(written, name) for name in RELOADED})
         tokens = replace(written.acl.tokens, initial_management=self.acl.tokens.initial_management)

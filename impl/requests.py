@@ -55,7 +55,10 @@ DEFAULT = Options()
 
 
 def get_blocking_wait_ns(options: Options) -> int:
-    """Return how long a blocking query waits, before jitter."""
+    """Return how long a blocking query waits for a change, before random jitter is added.
+
+    This is `options.wait_ns`, or `DEFAULT_WAIT_NS` if that is not positive, and at most `WAIT_MAX_NS`.
+    """
     return min(max(options.wait_ns, 0) or DEFAULT_WAIT_NS, WAIT_MAX_NS)
 
 
@@ -194,7 +197,10 @@ CHANGES = (Command, LeaderRequest)
 
 
 def has_side_effects(request: Request[Any]) -> bool:
-    """Return whether the request may change something, even if its response is lost."""
+    """Return whether executing `request` can change any state.
+
+    If so, the request may have taken effect even though its response was lost.
+    """
     return request.has_side_effects if isinstance(request, ServerRequest) else isinstance(request, CHANGES)
 
 

@@ -78,7 +78,10 @@ def resolve_id(client: Client, kind: str, arguments: Arguments) -> str:
 
 
 def make_delete_command(kind: str) -> Callable[[Arguments], None]:
-    """Return the implementation of `acl KIND delete`."""
+    """Return the function that implements the command `acl policy delete` or `acl role delete`.
+
+    `kind` is "policy" or "role".
+    """
 
     def run_delete(arguments: Arguments) -> None:
         arguments.require_positional_arguments(0)

@@ -69,9 +69,10 @@ class Lock:
             self._client.request_json("PUT", f"/v1/session/renew/{self._session}")
 
     def renew_session_and_check_lock(self) -> bool:
-        """Renew the session, and return whether it still holds the key.
+        """Renew the session, and return whether it still holds the lock.
 
-        While the cluster is unreachable, the lock is assumed held for one TTL after the last success.
+        If the requests fail for a reason other than a missing session or key, the lock counts as held until
+        one session TTL has passed since the cluster last responded successfully.
         """
         renew, key = f"/v1/session/renew/{self._session}", f"/v1/kv/{self._key}"
         try:

@@ -424,7 +424,11 @@ class _DnsLookup:
         return found
 
     def _make_address_record(self, address: str, ttl: int) -> AnswerRecords | None:
-        """Return an A, AAAA or CNAME record for `address`, or None if the question is for another type."""
+        """Return the DNS record for `address`: A or AAAA for an IP address, and CNAME for a host name.
+
+        Return None if that record does not answer the type of the DNS question, or if the host name is
+        invalid.
+        """
         ip = _parse_ip(address)
         if ip is None:
             name = _to_dns_name(address)

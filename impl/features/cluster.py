@@ -52,9 +52,9 @@ def get_cluster_settings(store: Store) -> ClusterSettings:
 
 
 class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
-    """A command that gives the cluster an id if it has none.
+    """A command that sets the cluster's id.
 
-    If the field `anew` is true, an existing id is replaced too. A server that never applies this command
+    An existing id is replaced only if the field `anew` is true. A server that never applies the replacement
     keeps the old id, and then counts as part of another cluster.
     """
 

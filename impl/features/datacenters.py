@@ -9,7 +9,10 @@ from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
 class ListDatacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
-    """A request for all known datacenters: the responding server's own first, then the rest by distance."""
+    """A request for the names of all known datacenters.
+
+    The responding server's datacenter is listed first. The others follow, nearest first.
+    """
 
     async def execute(self, server: ServerContext) -> list[str]:
         return [server.get_identity().datacenter, *server.list_other_datacenters()]

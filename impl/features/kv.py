@@ -258,10 +258,10 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
 
 
 class Acquire(Command[bool | str], frozen=True, tag="lock"):
-    """A command that locks a key for a session and sets its value.
+    """A command that locks a key for a session and sets the key's value.
 
-    Returns False if another session holds the key or a lock delay applies, and an error message if the
-    session does not exist.
+    Returns True on success, and False if another session holds the lock or the key is in a lock delay.
+    Returns an error message if the session does not exist.
     """
 
     key: str
@@ -316,7 +316,10 @@ def _remove_lock_row(store: Store, index: int, pair: Pair) -> None:
 
 
 def _release_session_keys(store: Store, index: int, session: sessions.Session) -> list[str]:
-    """Release or delete the keys that an ended session had locked, and return them."""
+    """Unlock the keys that `session` held when it ended, and return those keys.
+
+    If the session's behavior is "delete", the keys are deleted instead.
+    """
     keys = [lock.key for lock in store[LOCKS].list_rows_with_prefix(f"{session.id}\0")]
     for key in keys:
         pair = store[PAIRS].get(key)
@@ -346,7 +349,10 @@ class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
 
 
 async def reap_tombstones(leader: LeaderContext) -> None:
-    """Keep removing tombstones that are old enough for every blocking query to have seen them."""
+    """Periodically remove the tombstones (records of deleted keys) that are older than `TOMBSTONE_TTL_NS`.
+
+    By then, every blocking query has seen the deletion.
+    """
     noted: deque[tuple[int, int]] = deque()
     while True:
         await leader.clock.sleep(TOMBSTONE_GRANULARITY_NS)

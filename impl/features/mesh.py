@@ -84,9 +84,9 @@ class PutRootCertificate(Command[bool], frozen=True, tag="connect-ca"):
 
 
 class CreateRootCertificate(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
-    """A request to create the root certificate, unless one exists. Always returns True.
+    """A request to create the service mesh's root certificate, unless one exists. Always returns True.
 
-    The leader generates it, because a caller that supplied one could keep its private key.
+    The leader generates the certificate. If callers could supply it, they could keep its private key.
     """
 
     trust_domain: Annotated[str, msgspec.Meta(max_length=255)]

@@ -55,7 +55,11 @@ class GetDistances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
 async def sort_by_distance(
     exchange: Exchange, items: Sequence[Item], node_of: Callable[[Item], str]
 ) -> Sequence[Item]:
-    """Sort items by their nodes' distance, if the request has `?near`. Raises RequestFailed or HttpError."""
+    """Return `items` sorted by estimated round-trip time from the node that the request's `?near` names.
+
+    `node_of` returns the name of an item's node. Without `?near`, the order is unchanged. Raises
+    RequestFailed or HttpError.
+    """
     near = exchange.parameters.get("near") if b"near" in exchange.query else None
     if not near or len(items) < 2:
         return items

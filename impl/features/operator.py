@@ -99,8 +99,10 @@ class RemovePeer(LeaderRequest[bool], frozen=True, tag="Operator.RaftRemovePeer"
 
 
 class TransferLeader(LeaderRequest[bool], frozen=True, tag="Operator.TransferLeader"):
-    """A request to transfer leadership to `peer`, or to the most up-to-date voter. Returns whether it
-    worked."""
+    """A request to transfer Raft leadership to the server `peer`.
+
+    If `peer` is None, the target is the most up-to-date voter. Returns whether the leader stepped down.
+    """
 
     peer: str | None = None
 

@@ -320,9 +320,10 @@ def _authorize_service_write(exchange: Exchange, authority: Authorizer, id_: str
 
 
 def _authorize_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
-    """Require write access to the service or node of a local check, if the check exists.
+    """Raise PermissionDenied unless `authority` may change this agent's health check `id_`.
 
-    Raises PermissionDenied.
+    A service's check needs write access to that service. Any other check needs write access to this node. A
+    check that does not exist needs no permission.
     """
     known = exchange.agent.local.checks.get(id_)
     if known is not None and known.service_name:

@@ -254,13 +254,13 @@ def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
 def _preserve_lock_safety_after_restore(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
-    """Adjust a newly restored state so that locks stay safe.
+    """Adjust the state after a snapshot restore so that locks stay safe.
 
-    `held` lists the locks from before the restore, each with its session's lock delay. If the restore took a
-    lock from its session, that delay starts now.
+    `held` lists the locks from before the restore, each with its session's lock delay in nanoseconds. If a
+    session no longer holds its lock in the restored state, the key's lock delay starts now.
 
-    `lock_indexes` has each key's LockIndex from before the restore. If the restore lowered a LockIndex, it is
-    set back to that value.
+    `lock_indexes` maps each key to its LockIndex (the count of its acquisitions) before the restore. If the
+    restored LockIndex is lower, it is raised to that count, so that it never decreases.
     """
     for lock, delay_ns in held:
         pair = store[kv.PAIRS].get(lock.key)

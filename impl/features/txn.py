@@ -280,10 +280,11 @@ _ROWS = {
 def _run_catalog_operation(
     store: Store, index: int, operation: Operation, after: int
 ) -> Sequence[CatalogResult]:
-    """Run one operation on a node, service or check, and return its results.
+    """Run a transaction's operation on a node, service or check.
 
-    `after` is the number of key/value results so far, which fixes the position of this result in the
-    response. Raises _OperationFailed or InvalidChange.
+    Return the affected row as the only result, or no result for a deletion. `after` is the number of
+    key/value results that the transaction has produced so far. It is stored in the result, so that the
+    response can list all results in order. Raises _OperationFailed or InvalidChange.
     """
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
     kind, wanted = next((kind, row) for kind, row in given.items() if row is not None)

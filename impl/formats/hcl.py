@@ -51,7 +51,10 @@ def parse(text: str) -> dict[str, Any]:
 
 
 def unwrap_blocks(value: Any) -> Any:
-    """Return `value` with each `RepeatedBlocks` replaced by its only object, or else by a list."""
+    """Return the parsed HCL `value` with every `RepeatedBlocks` in it replaced by plain data.
+
+    A single block becomes that block's dict. Several blocks become a list of dicts.
+    """
     if isinstance(value, dict):
         return {key: unwrap_blocks(one) for key, one in value.items()}
     if isinstance(value, list):
@@ -72,9 +75,9 @@ def exceeds_max_nesting(value: Any) -> bool:
 
 
 def _set_or_extend_key(into: dict[str, Any], key: str, value: Any) -> None:
-    """Set `key` to `value`. If the key is repeated, lists are concatenated and any other value is replaced.
+    """Set `into[key]` to `value`, or extend it if both the existing value and `value` are lists.
 
-    Raises ValueError if only one of the two values is a list.
+    Raises ValueError if the key exists and only one of the two values is a list.
     """
     old = into.setdefault(key, value)
     if old is value:

@@ -28,6 +28,9 @@ def make_matcher(expression: str) -> Callable[[str], bool]:
 
 
 def search_groups(expression: str, text: str) -> tuple[str, ...]:
-    """Return the first match in `text` followed by its groups, or () if there is none. Raises ValueError."""
+    """Search `text` for the regular `expression`, and return (whole match, group 1, group 2, ...).
+
+    Only the first match counts. Return () if there is no match. Raises ValueError for an invalid expression.
+    """
     found = _compile(expression).search(text)
     return () if found is None else (found[0], *(part or "" for part in found.groups()))

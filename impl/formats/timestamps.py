@@ -21,7 +21,10 @@ def format_time(time_ns: int) -> str:
 
 
 def parse_time(text: str) -> int:
-    """Parse an RFC 3339 timestamp into Unix nanoseconds; `NEVER` becomes 0. Raises ValueError."""
+    """Parse an RFC 3339 timestamp into nanoseconds since the Unix epoch. Raises ValueError.
+
+    Go's zero time, "0001-01-01T00:00:00Z", means "never" and gives 0.
+    """
     found = _TEXT.fullmatch(text)
     if found is None:
         raise ValueError(f"{text!r} is not a time as in 2006-01-02T15:04:05Z")

@@ -370,10 +370,10 @@ class Memberlist(Swim):
         return {}
 
     def _is_stale_update(self, name: str, update: wire.Alive | wire.NodeState) -> bool:
-        """Return whether `update` has the known address of the member `name`, but a lower incarnation than
-        the known one.
+        """Return whether `update` is older than what this node knows about the member `name`.
 
-        Such an update changes nothing, so it is not checked for conflicts.
+        That is so if the update has the member's known address and a lower incarnation number. Such an update
+        changes nothing, so it is not checked for conflicts.
         """
         known = self._table.get(name)
         return (
@@ -467,7 +467,10 @@ class Memberlist(Swim):
     # --- outgoing packets
 
     def _send(self, to: Address, message: bytes, node: Node | None) -> None:
-        """Send a message with piggybacked broadcasts. `node` is the member at that address, if known."""
+        """Send `message` to the address `to` in a datagram, and fill the rest with queued broadcasts.
+
+        `node` is the member at that address, or None if it is unknown.
+        """
         bytes_free = self.config.packet_bytes_max - 2 * wire.COMPOUND_OVERHEAD - len(message)
         broadcasts = self._take_broadcasts(bytes_free, wire.COMPOUND_PARTS_MAX - 1)
         self._send_compound_packet(to, [message, *broadcasts], node)

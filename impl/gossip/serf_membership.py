@@ -458,11 +458,11 @@ class SerfMembership(Memberlist):
         }
 
     def _on_reconnect_timer(self) -> None:
-        """Try to reconnect to a failed member, with the probability of
-        `formulas.compute_reconnect_probability`.
+        """Possibly try to reconnect to one failed member, and schedule the next attempt.
 
-        Choose among the least recently tried members. (Serf chooses among all, so it may try a crashed member
-        repeatedly while a live but isolated one waits.)
+        `formulas.compute_reconnect_probability` gives the probability of trying. The member is chosen at
+        random among those that were tried longest ago. (Serf chooses among all failed members, so it may try
+        a crashed member repeatedly while a live but isolated one waits.)
         """
         alive = len(self._records) - len(self._failed) - len(self._left)
         probability = formulas.compute_reconnect_probability(len(self._failed), alive)

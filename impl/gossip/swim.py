@@ -192,7 +192,8 @@ class Swim:
     def _can_reclaim_name(self, node: Node) -> bool:
         """Return whether a member at another address may take over the name of `node`.
 
-        It may if `node` has left, or has been dead for longer than a nonzero `dead_node_reclaim_ns` (rule 6).
+        It may if `node` has left. It also may if `node` has been dead for longer than the setting
+        `dead_node_reclaim_ns`, unless that setting is 0. See rule 6 of this module.
         """
         reclaim_ns = self.config.dead_node_reclaim_ns
         if node.state is DEAD:
@@ -200,7 +201,11 @@ class Swim:
         return node.state is LEFT
 
     def _cap_incarnation(self, update: Update, node: Node) -> Update:
-        """Return the update with its incarnation capped at `INCARNATION_STEP_MAX` above the known one."""
+        """Return `update` with its incarnation limited to `INCARNATION_STEP_MAX` above that of `node`.
+
+        `node` is the local record of the member that the update is about. A larger jump also causes a
+        warning.
+        """
         highest = max(node.incarnation, 0) + INCARNATION_STEP_MAX
         if update.incarnation <= highest:
             return update

@@ -186,7 +186,10 @@ class Exchange(NamedTuple):
                 return bytes(body)
 
     def respond_with_json(self, value: object, *headers: Header) -> Response:
-        """Return a JSON response with `value`. It is indented with `?pretty`, and always in -dev mode."""
+        """Return a 200 response whose body is `value` as JSON.
+
+        The JSON is indented if the request has `?pretty` or the agent runs with -dev.
+        """
         body = _encode(value)
         if self.agent.config.dev or (b"pretty" in self.query and "pretty" in self.parameters):
             body = msgspec.json.format(body, indent=4) + b"\n"

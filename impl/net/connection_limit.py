@@ -17,7 +17,11 @@ class ConnectionLimiter:
         self._connections: Counter[str] = Counter()
 
     def try_acquire(self, address: str) -> bool:
-        """Count a new connection, or return False if it exceeds the limit. Call `release` when it ends."""
+        """Count a new connection from the client `address`, and return True.
+
+        If the client is already at its limit, count nothing and return False. Call `release` when a counted
+        connection ends.
+        """
         if self._limit and self._connections[address] >= self._limit:
             return False
         self._connections[address] += 1

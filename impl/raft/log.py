@@ -150,10 +150,10 @@ class Log:
         self.base_index, self.base_term = index, term
 
     def find_compaction_index(self, index: int, entries_max: int, bytes_max: int) -> int:
-        """Return the last index to drop after a snapshot at `index`.
+        """Return the index up to which the log may be compacted, given a snapshot that ends at `index`.
 
-        Some entries up to `index` are kept for slow followers: at most `entries_max`, with at most
-        `bytes_max` of data.
+        The result may be below `index`, because the newest entries that the snapshot covers are kept for slow
+        followers. At most `entries_max` such entries are kept, with at most `bytes_max` of data in total.
         """
         first, size = index, 0
         while first > max(self.base_index, index - entries_max):
@@ -184,8 +184,10 @@ class Log:
         return entries
 
     def mark_synced(self, batch: int) -> None:
-        """Advance `synced_index` over the entries that the `Effects` numbered `batch`, or earlier ones,
-        wrote to disk."""
+        """Record that the write batch numbered `batch`, and all earlier batches, are on disk.
+
+        `synced_index` advances to the last entry in those batches. `batch` is the number of an `Effects`.
+        """
         syncing = self._syncing
         while syncing and syncing[0][0] <= batch:
             self.synced_index = syncing.popleft()[1]

@@ -45,10 +45,11 @@ ConfigurationChange = AddVoter | AddNonvoter | DemoteVoter | RemoveServer
 
 
 def apply_change(configuration: Configuration, change: ConfigurationChange) -> Configuration:
-    """Return the configuration that results from `change`.
+    """Return the configuration that results from applying `change` to `configuration`.
 
     Raises ConfigurationChangeRefused if the server to demote or remove is unknown, or if no voter would
-    remain. Two servers may share an address, because its previous owner may be gone or may have moved.
+    remain. A server may be added at an address that another server in the configuration has, because that
+    other server may be gone or may have moved.
     """
     old = configuration.get(change.id)
     new: Server | None

@@ -103,7 +103,10 @@ class Progress:
         self.in_flight.append(index)
 
     def record_ack(self, index: int) -> None:
-        """Record that the follower has all entries up to `index`, which exceeds `match_index`."""
+        """Record that the follower has acknowledged all entries up to `index`.
+
+        The caller must ensure that `index` is greater than the current `match_index`.
+        """
         self.match_index = index
         self.next_index = max(self.next_index, index + 1)
         in_flight = self.in_flight

@@ -376,9 +376,10 @@ class Agent:
         return self._pool.gossip.coordinate
 
     async def join(self, addresses: Sequence[str], *, wan: bool = False) -> int:
-        """Join the agents at "host" or "host:port", or with `wan` the servers of other datacenters.
+        """Join the LAN gossip pool by contacting the agents at `addresses`, each "host" or "host:port".
 
-        Returns how many were reached. Raises RequestFailed if none was.
+        With `wan`, join the WAN pool instead, through servers of other datacenters. Return the number of
+        agents that were reached. Raises RequestFailed if every attempt failed.
         """
         pool = self._pool
         if wan:

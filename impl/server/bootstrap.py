@@ -85,7 +85,10 @@ class PromiseResponse(msgspec.Struct, frozen=True):
 
 
 class PaxosPrepare(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise"):
-    """Paxos phase 1: a request to reject all lower ballots. The response shows whether it was granted."""
+    """Paxos phase 1: a request that the receiver promise to reject all ballots lower than `ballot`.
+
+    The response shows whether the receiver made that promise.
+    """
 
     server: str
     """The id of the intended recipient, so that one server cannot be counted as two."""

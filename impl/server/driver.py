@@ -378,7 +378,11 @@ class Driver:
             self._apply_or_defer_entries(effects.apply)
 
     def _apply_or_defer_entries(self, entries: Sequence[Entry]) -> None:
-        """Apply the entries that are quick to apply, and leave the rest to a background task."""
+        """Apply committed `entries` to the state machine in order, without blocking the event loop for long.
+
+        A small batch is applied at once, until a size limit or a slow (incremental) command is reached. A
+        background task applies the remaining entries, or all entries of a large batch.
+        """
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
             for entry in entries:
@@ -579,9 +583,10 @@ class Driver:
     # --- Taking snapshots
 
     async def run_snapshot_loop(self, interval_ns: int, threshold: int) -> None:
-        """Check every `interval_ns` whether a snapshot is due, and take it.
+        """Check every `interval_ns` whether a snapshot is due, and take one if so. Runs until cancelled.
 
-        One is due after `threshold` new entries, or sooner if the new entries are large.
+        A snapshot is due once `threshold` entries have been applied since the last snapshot. It is also due
+        once the size of those entries exceeds both `SNAPSHOT_BYTES` and the size of the last snapshot.
         """
         while True:
             await self._clock.sleep(interval_ns)

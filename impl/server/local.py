@@ -509,7 +509,10 @@ class LocalState:
         return not failures
 
     def _adopt_catalog_tags(self, services: dict[str, Service]) -> None:
-        """Adopt the catalog's tags for the services that have `enable_tag_override`."""
+        """Copy tags from the catalog to those of this agent's services that have `enable_tag_override`.
+
+        `services` has the catalog's version of each service, by id.
+        """
         for id_, one in self.services.items():
             if one.enable_tag_override and id_ in services and one.tags != services[id_].tags:
                 self.services[id_] = msgspec.structs.replace(one, tags=services[id_].tags)

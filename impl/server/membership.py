@@ -140,7 +140,10 @@ class RaftMembershipManager:
     # --- Bootstrapping
 
     async def bootstrap_cluster(self) -> None:
-        """Bootstrap a cluster once `bootstrap_expect` servers are alive. Returns early if one exists."""
+        """Wait until `bootstrap_expect` servers are alive in gossip, and form a new Raft cluster with them.
+
+        Return without forming one if a cluster already exists, or if `bootstrap_expect` is not set.
+        """
         expect, own_id = self._config.bootstrap_expect, self._config.node_id
         waited = 0
         await self._bootstrapper.finish_interrupted_bootstrap()

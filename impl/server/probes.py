@@ -46,7 +46,7 @@ CheckResult = tuple[str, str]
 
 
 async def run_health_check(probe: CheckSpec, ports: Ports) -> CheckResult:
-    """Run a check once, and return its status and output. A timeout or an error is critical."""
+    """Run a health check once, and return (status, output). A timeout or an error gives "critical"."""
     timeout_ns = probe.timeout_ns or TIMEOUT_NS
     asking = {"http": _run_http_check, "tcp": _run_tcp_check, "script": _run_script_check}[probe.type]
     try:
@@ -257,7 +257,10 @@ class CheckStatusDebouncer:
         self._failures = 0
 
     def record_result(self, status: str) -> str | None:
-        """Record a result, and return the check's new status, or None if no threshold is reached."""
+        """Record the `status` of one run of the health check, and return the status that the check gets.
+
+        Return None if there have been too few consecutive successes or failures to change the check's status.
+        """
         probe = self._probe
         if status != CRITICAL:
             self._successes, self._failures = self._successes + 1, 0

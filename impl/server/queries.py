@@ -39,7 +39,10 @@ def compute_max_blocking_ns(request: Request[Any], options: Options) -> int:
 
 
 def deduct_time_waited(options: Options, waited_ns: int) -> Options:
-    """Return the options for a retry: a blocking query waits only for its remaining time."""
+    """Return `options` for retrying a request, with a blocking query's wait time reduced by `waited_ns`.
+
+    The options of a request that does not block are returned unchanged.
+    """
     if options.min_index == 0:
         return options
     return msgspec.structs.replace(options, wait_ns=max(1, get_blocking_wait_ns(options) - waited_ns))

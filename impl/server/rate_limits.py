@@ -31,7 +31,10 @@ log = logging.getLogger("agent.rpc")
 
 
 class TokenBucket:
-    """A bucket that starts with `burst` tokens and gains `rate` a second. A negative rate means no limit."""
+    """A token bucket rate limiter. It holds up to `burst` tokens, and gains `rate` tokens per second.
+
+    A negative rate means no limit.
+    """
 
     def __init__(self, rate: float, burst: float, clock: Clock) -> None:
         self._rate, self._burst, self._clock = rate, burst, clock

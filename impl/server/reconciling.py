@@ -43,14 +43,14 @@ class ServerHealthView:
 def choose_configuration_change(
     configuration: Configuration, known: ServerHealthView, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
-    """Return the next promotion or removal of a server, or None if there is nothing to do.
+    """Return the next change of the Raft configuration, or None if none is needed.
 
-    `known` is the leader's view of the servers' health. A change is skipped if it would leave the cluster
-    without a responsive quorum.
+    A change promotes a non-voter or removes a server. It is skipped if it would leave the cluster without a
+    responsive quorum. `known` is the leader's view of the servers' health.
 
-    With `cleans_up`, dead servers are removed automatically, as long as `voters_min` voters remain. A dead
-    server that blocks the removal of a leaving server is removed regardless of `cleans_up` and `voters_min`
-    (rule 1 of this module).
+    If `cleans_up` is true, dead non-voters are removed. A dead voter is removed too, but only if the number
+    of voters is even and greater than both 2 and `voters_min`. Regardless of these two settings, a dead
+    server is removed if it blocks the removal of a leaving server (rule 1 of this module).
     """
 
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first

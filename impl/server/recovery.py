@@ -63,7 +63,10 @@ def _parse_peers(data: bytes) -> Configuration:
 
 
 def _find_last_configuration_term(restored: RestoredState) -> int:
-    """Return the term of the latest configuration entry, or else the snapshot's term."""
+    """Return the term of the last configuration entry in the restored log.
+
+    If the log has no such entry, return the snapshot's term, or 0 if there is no snapshot either.
+    """
     terms = [entry.term for entry in restored.entries if entry.kind == EntryKind.CONFIGURATION]
     return max(terms, default=0 if restored.snapshot is None else restored.snapshot.term)
 

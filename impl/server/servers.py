@@ -57,7 +57,10 @@ def build_lan_tags(config: AgentConfig) -> dict[str, str]:
 
 
 def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:
-    """Return why a proconsul agent with these tags cannot talk to this one, or "" if it can."""
+    """Return an error message if the member `name` uses an RPC protocol that this agent does not speak.
+
+    The member's gossip `tags` tell which protocol it uses. Return "" if no incompatibility is found.
+    """
     if "flavor" not in tags and tags.get("build") == _BUILD_OF_RPC_1:
         return (
             f"Member '{name}' runs proconsul ba1630d (RPC protocol 1), which cannot share a cluster with "
@@ -128,6 +131,9 @@ class ServerList:
         self._random.shuffle(self._servers)
 
     def mark_failed(self, server: ServerInfo) -> None:
-        """Move a failed server to the end of the list, if it is still first."""
+        """Move `server`, to which a call has failed, to the end of the list.
+
+        Do nothing unless it is still the preferred (first) server.
+        """
         if self._servers and self._servers[0].id == server.id:
             self._servers.append(self._servers.pop(0))

@@ -235,9 +235,9 @@ class WanPool:
                 )
 
     def _find_missing_servers(self) -> list[Address]:
-        """Return the WAN addresses of live LAN servers that this pool does not know.
+        """Return the WAN addresses of this datacenter's live servers that are not yet in the WAN pool.
 
-        Members that failed or left are excluded, because they rejoin by themselves.
+        A server that the WAN pool lists as failed or left is not returned, because it rejoins by itself.
         """
         known = {member.name for member in self.list_members()}
         return [

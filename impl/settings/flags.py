@@ -90,7 +90,10 @@ def parse_flags(arguments: Sequence[str]) -> CommandLine:
 
 
 def _split_flags(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
-    """Yield the name and text of each flag. An agent takes no other arguments."""
+    """Yield (name, value text) for each flag in an agent's command line.
+
+    Raises UsageError for an unknown flag, a missing value, or an argument that is not a flag.
+    """
     rest = list(arguments)
     try:
         yield from pop_flags(rest, names=_ALL_FLAGS, switches=_SWITCHES)

@@ -121,16 +121,18 @@ class _SettingsReader:
         return value
 
     def get_address(self, key: str, default: str) -> str:
-        """Return the single local IP address that a key names."""
+        """Return the IP address in the setting `key`. Raises BrokenConfig unless it has exactly one."""
         found = self.get_listen_addresses(key, (default,))
         if len(found) != 1 or found[0].startswith(addresses.UNIX):
             raise BrokenConfig(f"{key}: {self.get(key, default)!r} is not one IP address")
         return found[0]
 
     def get_listen_addresses(self, key: str, default: tuple[str, ...]) -> tuple[str, ...]:
-        """Return the local addresses to listen on, from a space-separated list or a template.
+        """Return the local addresses to listen on that the setting `key` lists, or `default` if it is unset.
 
-        As in Consul, an empty result means the default, except for `bind_addr` and `client_addr`.
+        The setting is a space-separated list, and may contain templates. If it yields no address, the result
+        is `default`, as in Consul. There are two exceptions: an empty `bind_addr` raises BrokenConfig, and an
+        empty `client_addr` gives no addresses.
         """
         text = self.get(key, None)
         if text is None:
@@ -360,8 +362,11 @@ def _read_log_level(reader: _SettingsReader) -> str:
 
 
 def _choose_advertise_address(bind: str) -> str:
-    """Return the default advertise address: `bind`, or the default route's address if `bind` is a
-    wildcard."""
+    """Return the address to advertise to other agents if none is configured.
+
+    This is the bind address `bind`, unless that is a wildcard. For a wildcard it is this machine's address on
+    the default route, or the loopback address if there is no such route.
+    """
     if bind == "0.0.0.0":
         return addresses.find_default_route_address() or "127.0.0.1"
     if bind == "::":

@@ -222,9 +222,10 @@ class SnapshotRowBatch(NamedTuple):
 
 
 def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Iterator[SnapshotRowBatch]]:
-    """Return a snapshot's last applied index and a lazy iterator over its chunks.
+    """Return (last applied index, batches) for the encoded snapshot `data`.
 
-    Each table starts with a chunk that has no rows. The call and the iterator may raise GarbledSnapshot.
+    `batches` is an iterator that decodes the rows lazily, table by table. Each table's first batch has no
+    rows. Both this call and the iterator may raise GarbledSnapshot.
     """
     messages = _split_messages(data)
     first = next(messages, None)

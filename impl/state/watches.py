@@ -120,7 +120,10 @@ class WatchRegistry:
             self._touched.update(waiting)
 
     def _list_candidate_prefixes(self, key: str) -> Iterable[str]:
-        """Return the prefixes of `key` that may be watched, shortest first."""
+        """Return the prefixes of `key` to look up among the prefix watches, shortest first.
+
+        For a short key these are all of its prefixes. For a long key they are only those that have a watch.
+        """
         if len(key) > LONG_KEY:
             return sorted(filter(key.startswith, self._on_prefix), key=len)
         return (key[:length] for length in range(len(key) + 1))

@@ -36,7 +36,7 @@ from splitbrain.impl.state import Command, Schema, Store, Unsigned
 
 
 class PolicyOrRoleLink(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omit_defaults=True):
-    """A reference to a policy or a role, by id or else by name."""
+    """A reference to an ACL policy or role. It gives the target's id, or its name if `id` is empty."""
 
     id: str = ""
     name: str = ""

@@ -67,7 +67,10 @@ Result = TypeVar("Result")
 
 
 async def _propose_command(server: ServerContext, command: Command[Result | str]) -> Result:
-    """Propose a command and return its result. Raises RequestFailed if it returns an error message."""
+    """Replicate `command` through Raft, and return its result.
+
+    A result that is a string is an error message, and is raised as RequestFailed.
+    """
     done: Any = await server.driver.propose(encode_command(command))
     if isinstance(done, str):
         raise RequestFailed(done)

@@ -119,7 +119,7 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
 
 
 class ReadPolicy(Query[Policy | None], frozen=True, tag="ACL.PolicyRead"):
-    """A query for a policy by id, or else by name."""
+    """A query for one ACL policy. It looks up `id`, or `name` if `id` is empty."""
 
     id: str = ""
     name: str = ""
@@ -135,7 +135,7 @@ class ListPolicies(Query[list[Policy]], frozen=True, tag="ACL.PolicyList"):
 
 
 class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
-    """A query for a role by id, or else by name."""
+    """A query for one ACL role. It looks up `id`, or `name` if `id` is empty."""
 
     id: str = ""
     name: str = ""

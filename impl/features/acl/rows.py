@@ -151,7 +151,10 @@ TABLES = (TOKENS, SECRETS, POLICIES, ROLES, NAMES, BOOTSTRAP)
 
 
 def make_name_key(kind: str, name: str) -> str:
-    """Return the key under which a policy or role is indexed by name, such as "policy/admin" for "Admin"."""
+    """Return the key of a policy or role in the index of names: `kind`, a slash, and the lowercase name.
+
+    For example, the policy "Admin" has the key "policy/admin".
+    """
     return f"{kind}/{name.lower()}"
 
 

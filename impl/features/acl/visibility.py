@@ -68,7 +68,7 @@ def _make_single_result_filter(
 ) -> Callable[[Any, AclContext], Filtered]:
     """Return an ACL filter for a query whose result is a single item.
 
-    The filter replaces the item with None unless `may(authorizer, item)` is true.
+    The filter replaces the item with None unless `can_read(authorizer, item)` is true.
     """
 
     def filter_result(result: Any, context: AclContext) -> Filtered:

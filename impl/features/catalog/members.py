@@ -91,9 +91,10 @@ def _find_nodes_missing_from_gossip(
 ) -> dict[str, int]:
     """Find the agents that are in the catalog but not among the gossip `members`.
 
-    Returns a map from node name to the time when the agent was first found missing. `before_ns` is the result
-    of the previous call. The times matter because an absence may be brief: after a restart of all servers,
-    gossip knows no client agents for a while.
+    Return a map from each such agent's lowercase node name to the time when it was first found missing.
+    `before_ns` is the map that the previous call returned; an agent that is not in it gets `now_ns`. The
+    caller needs the times because an absence may be brief: after a restart of all servers, gossip knows no
+    client agents for a while.
     """
     nodes = [node.name for node in store[NODES] if node.name.lower() not in members]
     return {

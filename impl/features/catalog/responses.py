@@ -88,9 +88,9 @@ def check_to_json(one: Check) -> dict[str, Any]:
 def make_caching_instance_encoder(
     exchange: Exchange, show: Callable[[Exchange, ServiceInstance], Mapping[str, Any]]
 ) -> Callable[[ServiceInstance], msgspec.Raw]:
-    """Return a function that converts a service instance with `show`, and encodes the result as JSON.
+    """Return a function that encodes a service instance as JSON, and caches the result.
 
-    The JSON is cached until the service changes.
+    `show` converts the instance to the object to encode. The JSON is cached until the service changes.
     """
     about = show, exchange.datacenter  # another datacenter may return the same cached instances
 

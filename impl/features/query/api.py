@@ -99,7 +99,11 @@ async def _execute_query(exchange: Exchange, name: str) -> Response:
 
 
 def _get_client_address(exchange: Exchange) -> str:
-    """Return the client's IP address: the first in X-Forwarded-For, or else the connection's."""
+    """Return the HTTP client's IP address.
+
+    This is the first address in the X-Forwarded-For header. If that is missing or invalid, it is the remote
+    address of the connection.
+    """
     headers = dict(exchange.headers)
     forwarded = headers.get(b"x-forwarded-for", b"").decode(errors="replace").split(",")[0].strip()
     try:

@@ -111,9 +111,11 @@ def list_secondary_index_keys(query: PreparedQuery) -> list[str]:
 
 
 def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
-    """Return the query with this id or name, or else the rendered template with the longest matching prefix.
+    """Return the prepared query that `name` selects, or None if there is none.
 
-    Raises ValueError if a template is requested by id or cannot be rendered.
+    `name` is tried as an id first, and then as a query's name. If neither matches, the template whose name is
+    the longest prefix of `name` is used, with its placeholders filled in. Raises ValueError if `name` is a
+    template's id, or if the template is invalid.
     """
     query = store[QUERIES].get(name.lower())
     if query is not None:

@@ -265,8 +265,12 @@ class GossipInvariants:
             )
 
     def _may_have_forgotten_member(self, core: Gossip, belief: _ReportedMemberState, now_ns: int) -> bool:
-        """Return whether a member has been failed or left for so long that `core` may have dropped its
-        record, and would then accept any incarnation for it. `belief` is the member's last reported state."""
+        """Return whether the agent `core` may have dropped its record of a member that failed or left.
+
+        That is possible once the member has had that status for longer than the agent keeps such records. The
+        agent would then accept any incarnation for it. `belief` is the state that the agent last reported for
+        the member.
+        """
         if belief.status == "failed":
             return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
         return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns

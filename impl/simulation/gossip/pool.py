@@ -296,7 +296,10 @@ class Pool(metaclass=KeepsOldNames):
         self._run_effects(name, process)
 
     def _open_stream(self, source: str, process: _Process, effect: OpenStream, since_ns: int) -> None:
-        """Schedule the connection attempts of a stream, and its timeout."""
+        """Simulate the TCP exchange that the agent `source` requested with `effect`.
+
+        Schedule each connection attempt and the exchange's timeout, relative to the start time `since_ns`.
+        """
         target = self._by_address.get(effect.to)
         deadline_ns = since_ns + effect.timeout_ns
         for offset_ns in _STREAM_RETRY_NS:

@@ -156,7 +156,7 @@ class Cluster:
         self.faults = setting.faults
 
     def _bootstrap(self, members: Configuration) -> None:
-        """Start all servers, and give those in `members` that configuration as their first log entry.
+        """Start all servers, and write the configuration `members` as the first log entry of each member.
 
         Then advance time until the entry is on their disks, so that no fault can occur before that.
         """
@@ -306,11 +306,10 @@ class Cluster:
             self.start(server)
 
     def crash_and_restart_later(self, server: SimulatedServer, survivors: int) -> None:
-        """Crash a server and schedule its restart. Only the first `survivors` of its unsynced writes reach
-        the disk.
+        """Crash a server and schedule its restart after a random delay.
 
-        Half of the restarts are almost immediate, while the peers still rely on the server's earlier
-        messages.
+        Only the first `survivors` of its unsynced writes reach the disk. Half of the delays are very short,
+        so that the server returns while its peers still rely on the messages that it sent before the crash.
         """
         self.crash(server, survivors)
         at_once = self._disks.random() < 0.5

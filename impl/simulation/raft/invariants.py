@@ -361,8 +361,10 @@ class RaftInvariants:
                 server.configuration = None
 
     def _check_acknowledged_entries(self, core: Raft) -> None:
-        """Check that a server's log still has the entries that it acknowledged, after a truncation or
-        crash."""
+        """Check that the server `core` still has the log entries that it acknowledged to current leaders.
+
+        Call this after its log was truncated, or after it crashed.
+        """
         for other in self._servers.values():
             if other.leads_term:
                 progress = other.core.progress.get(core.id)
