@@ -41,7 +41,7 @@ def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[st
     """Return an error message that describes the missing capabilities `lacking`.
 
     The message says for each capability whether the world, the adapter or the run lacks it. `forbidden` maps
-    disabled capabilities to advice on how to enable them, which is appended if it applies.
+    disabled capabilities to advice on how to enable them. The advice for those in `lacking` is appended.
     """
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
     parts = [

@@ -23,14 +23,18 @@ _RELEASED_PIECES = 40
 
 
 class MessageHold:
-    """The hold that one nemesis has on some links."""
+    """Holds back the messages on some links, and later releases them in a random order.
+
+    `owner` names this hold in `set_link_shapes`, so that other nemeses' faults on the same links stay in
+    effect.
+    """
 
     def __init__(self, owner: str) -> None:
         self._owner = owner
         self.links: Sequence[Link] = ()
 
     async def start(self, environment: Environment, links: Sequence[Link]) -> None:
-        """Hold `links`, in addition to those that are held already."""
+        """Start holding back the messages on `links`, in addition to the links that are already held."""
         # On a fast link, hardly any message is in flight at a given moment. Slowing it first catches some.
         held = dict.fromkeys(self.links, Shape(held=True))
         await set_link_shapes(environment, self._owner, dict.fromkeys(links, _LEAD_IN) | held)
@@ -39,7 +43,7 @@ class MessageHold:
         await set_link_shapes(environment, self._owner, dict.fromkeys(self.links, Shape(held=True)))
 
     async def release(self, environment: Environment) -> None:
-        """Release the held messages piece by piece, and then open the links."""
+        """Deliver the held messages one by one at random intervals, and then let all traffic pass again."""
         if not self.links:
             return
         gap_ms = environment.random.choice(_GAPS_MS)
@@ -50,7 +54,11 @@ class MessageHold:
 
 
 async def set_link_shapes(environment: Environment, owner: str, shapes: Mapping[Link, Shape]) -> None:
-    """Replace the shapes that `owner` has set. Those of other owners and the WAN's latency remain."""
+    """Set the link impairments (`Shape`), such as loss or delay, that one fault contributes.
+
+    `owner` names the fault, and `shapes` replaces what was set under that name before. The cluster gets the
+    combination of all owners' shapes and the latency between datacenters.
+    """
     environment.link_shapes[owner] = shapes
     merged = environment.options.compute_wan_latencies()
     for layer in environment.link_shapes.values():
@@ -60,7 +68,11 @@ async def set_link_shapes(environment: Environment, owner: str, shapes: Mapping[
 
 
 def _combine_shapes(first: Shape, second: Shape) -> Shape:
-    """Return the shape of a link that has both. At most one of them may do more than delay and hold."""
+    """Merge two sets of impairments for the same link into one `Shape`.
+
+    Their latencies are added, and packets are held back if either shape holds them. At most one of the two
+    may have other impairments, such as loss.
+    """
     is_plain = replace(second, latency_ms=0.0, held=False, trickle_ms=0.0) == ORDINARY
     base = first if is_plain else second
     if base.protocol and (second if is_plain else first).is_held_or_trickling:

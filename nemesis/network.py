@@ -57,15 +57,16 @@ KINDS: Mapping[str, Mapping[str, Any]] = {
 
 
 class NetworkNemesis:
-    """The nemesis for network faults. A start has a specification such as {"links": "all", "lost": 0.1}.
+    """The nemesis for network faults, such as packet loss and delay.
 
-    `links` is "all", "one" (all links of a random node), "leader", "to-one" or "from-one" (one direction),
-    "pair" (both directions between two nodes), "half" (a random half of the directed links), "between"
-    (datacenters), or a list of [sender, receiver]. "flap_seconds" turns the fault on and off at that
-    interval, and "reset_seconds" resets connections at that interval. The other fields are those of
-    `harness.worlds.Shape`. Held messages are released in a random order (`nemesis.messages`).
+    The value of `start-network` is a specification such as {"links": "all", "lost": 0.1}. `links` is "all",
+    "one" (all links of a random node), "leader", "to-one" or "from-one" (one direction), "pair" (both
+    directions between two nodes), "half" (a random half of the directed links), "between" (datacenters), or a
+    list of [sender, receiver]. "flap_seconds" turns the fault on and off at that interval, and
+    "reset_seconds" resets connections at that interval. The other fields are those of `harness.worlds.Shape`.
+    If the fault holds messages back, they are later released in a random order (`nemesis.messages`).
 
-    Each run needs its own instance, which has the background tasks for these repetitions.
+    Each run needs its own instance, which owns the background tasks that flap links and reset connections.
     """
 
     fs = frozenset({"start-network", "stop-network"})

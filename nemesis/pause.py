@@ -91,7 +91,11 @@ class PauseNemesis:
 
 
 def _parse_target(value: Any) -> tuple[Any, bool]:
-    """Return the target in a start's value, and whether the messages to it are to be held."""
+    """Parse the value of `start-pause` into (target, whether to hold back messages to the target).
+
+    For example, "held-leader" gives ("leader", True), and "leader" gives ("leader", False). In a replay,
+    `value` is a dict, which is returned as the target.
+    """
     if isinstance(value, Mapping):
         return value, bool(value.get("held"))
     return (value.removeprefix(HELD), True) if value in HELD_TARGETS else (value, False)

@@ -64,13 +64,19 @@ _SHORT_FAULT_SECONDS = 1.5
 
 
 class SyscallNemesis:
-    """The nemesis for faults at system calls. Each run needs its own instance.
+    """The nemesis that delays or fails a system call on a file, or kills the node at that call.
 
-    The value of a start is [target, action, phase], or a `harness.faults.values.SyscallValue`.
+    The value of its start operation is [target, action, phase], such as ["leader", "kill", "running"]. It may
+    also be a `harness.faults.values.SyscallValue`, which specifies every detail of the fault. Each run needs
+    its own instance.
     """
 
     def __init__(self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float) -> None:
-        """Draw among `calls`. Before a fault in its catch-up, a node is down for `catch_up_seconds`."""
+        """Create a nemesis whose faults each hit one of `calls`, such as "write" or "sync", chosen at random.
+
+        `catch_up_seconds` applies to faults in the phase "catch-up". The node is kept down for that long, so
+        that the fault hits while it fetches what it has missed.
+        """
         self.fs = frozenset({kind.start_operation_name, kind.stop_operation_name})
         self._kind = kind
         self._calls = calls
@@ -125,7 +131,12 @@ class SyscallNemesis:
         phase: str,
         counts: Sequence[FileCallCount],
     ) -> SyscallValue:
-        """Draw a fault's call, file, ordinal and times. `counts` has the calls of all nodes so far."""
+        """Choose at random the details of a fault on `nodes`.
+
+        The details are the system call, the class of files, which occurrence of the call is hit, how long the
+        call is delayed, and how long a killed node stays down. `counts` says how often the nodes have made
+        each call so far, so that the fault can aim at a call that is likely to occur.
+        """
         random, cluster = environment.random, environment.cluster
         totals = self._count_calls_in_phase(counts, phase)
         seen = sorted(pair for pair in totals if pair[0] in self._calls)
@@ -151,7 +162,11 @@ class SyscallNemesis:
         )
 
     def _count_calls_in_phase(self, counts: Sequence[FileCallCount], phase: str) -> Counter[tuple[Call, str]]:
-        """Return how often all nodes together have made each call on each file in `phase`."""
+        """Sum the nodes' `counts` by (system call, class of files), keeping the calls that belong to `phase`.
+
+        For "running", those are the calls outside start-up. For "recovery", they are the calls during the
+        start-up after a restart. For "catch-up", they are both.
+        """
         at_startup: Counter[tuple[Call, str]] = Counter()
         later: Counter[tuple[Call, str]] = Counter()
         for count in counts:
@@ -176,7 +191,11 @@ class SyscallNemesis:
             self._schedule_restart(environment, cluster, node, plan.absence)
 
     def _handle_exit(self, environment: Environment, cluster: SyscallFaultCluster, exit_: Exit) -> None:
-        """Restart a node that its fault has ended, but only once: after an error it may never start again."""
+        """Schedule the restart of a node whose process has exited because of a system call fault.
+
+        A node is restarted only once per fault, because after an injected error it may never start
+        successfully again.
+        """
         node, is_caused = exit_.node, exit_.expected or self._kind.safety_only
         if is_caused and node in self._plans and node not in self._down_after_fault:
             self._down_after_fault.add(node)
@@ -262,7 +281,11 @@ def build_syscall_error_package(
 def _build_package(
     kind: FaultKind, actions: Sequence[str], nodes: int, timing: FaultTiming, random: Random
 ) -> Package:
-    """Return the package for `kind`. Each of `timing.targets` narrows the nodes, actions, phases or calls."""
+    """Return the nemesis and schedule for one `kind` of system call fault, with the given `actions`.
+
+    Each name in `timing.targets` restricts one of the random choices: the nodes ("leader"), the action
+    ("kill"), the phase ("recovery") or the system call ("sync"). Raises UnknownTarget for any other name.
+    """
     victims = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
     known = [*victims, *dict.fromkeys(actions), *PHASES, *CAPABILITY_BY_CALL]
     for name in timing.targets:
@@ -306,7 +329,10 @@ def _build_package(
 def _split_into_short_faults(
     kind: FaultKind, periods: Sequence[tuple[int, int]], specifications: Sequence[Any], random: Random
 ) -> list[Operation]:
-    """Return a schedule that fills each period, given in nanoseconds, with consecutive faults."""
+    """Return a schedule that fills each of `periods` with short faults, one directly after another.
+
+    A period is a (start, end) pair in nanoseconds. Each fault's value is a random one of `specifications`.
+    """
     schedule = []
     for begin_ns, end_ns in periods:
         count = max(1, (end_ns - begin_ns) // nanoseconds(_SHORT_FAULT_SECONDS))

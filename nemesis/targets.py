@@ -104,8 +104,11 @@ def choose_datacenter_nodes(environment: Environment) -> Sequence[str]:
 
 
 async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
-    """Wait for a leader and return it. If none is known in time, return a random server and a note for the
-    history."""
+    """Wait for a leader. Return its name, and extra fields to record in the history.
+
+    If no leader is known in time, return a random server instead. The extra fields then have a note that says
+    so.
+    """
     cluster = environment.cluster
     # An adapter without `fetch_leader_node` never names one, so waiting would only shorten the fault.
     named = getattr(type(environment.system), "fetch_leader_node", None) is not System.fetch_leader_node

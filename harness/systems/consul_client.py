@@ -224,10 +224,10 @@ class ConsulKV(metaclass=KeepsOldNames):
             del self._leases[name]
 
     async def _renew_session(self, name: str) -> int | None:
-        """Renew this client's session for the election or semaphore `name`, and return the term stored with
-        it.
+        """Renew this client's Consul session for the election or semaphore `name`.
 
-        Return None if the client has no such session, or if the session has expired.
+        Return the leadership term that the client recorded together with the session. Return None if the
+        client has no such session, or if the session has expired.
         """
         if name not in self._leases:
             return None

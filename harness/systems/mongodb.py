@@ -374,7 +374,10 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
 
 
 async def _fetch_member_statuses(cluster: Cluster, options: Options, one: ReplicaSet) -> dict[str, Any]:
-    """Return the reply to replSetGetStatus of each member that responds within a second."""
+    """Run replSetGetStatus on each running member of the replica set `one`, and return the replies by node.
+
+    Members that fail, or do not respond within a second, are left out.
+    """
     statuses = {}
 
     async def fetch_status(node: str) -> None:
@@ -386,7 +389,10 @@ async def _fetch_member_statuses(cluster: Cluster, options: Options, one: Replic
 
 
 async def _find_primary(cluster: Cluster, options: Options, one: ReplicaSet) -> str:
-    """Return the node of the primary with the highest term. Raises Refused if there is none."""
+    """Return the node that is the primary of the replica set `one`. Raises Refused if there is none.
+
+    If several members claim to be the primary, the one with the highest term is returned.
+    """
     statuses = await _fetch_member_statuses(cluster, options, one)
     primaries = [node for node, status in statuses.items() if status["myState"] == _PRIMARY]
     if not primaries:

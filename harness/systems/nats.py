@@ -160,7 +160,10 @@ class Nats(System):
         return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
-        """Return the node that most servers name as the leader of the stream in use."""
+        """Return the leader of the workload's stream: the node that most servers name.
+
+        Return None if no server names one.
+        """
         return await NatsAdmin(cluster, options).find_leader()
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:

@@ -125,7 +125,10 @@ class NatsAdmin:
         return are_redundant and await self.are_nodes_healthy(self.options.nodes)
 
     async def _fetch_replicas(self) -> dict[str, dict[str, StreamReplica]]:
-        """Return the replicas of each server that responds, by node and stream."""
+        """Ask each running server for the state of its streams.
+
+        The result is {node: {stream: replica}}. Servers that do not respond are left out.
+        """
         views: dict[str, dict[str, StreamReplica]] = {}
 
         async def fetch_node_replicas(node: str) -> None:
@@ -329,7 +332,11 @@ def _find_stream_in_use(views: Mapping[str, Mapping[str, StreamReplica]]) -> str
 
 
 def _find_leader_replica(views: Mapping[str, Mapping[str, StreamReplica]], stream: str) -> StreamReplica:
-    """Return the leader's view of the stream. Raises Refused unless exactly one server claims to lead."""
+    """Return the state of `stream` as its leader reports it.
+
+    `views` has each server's report, as {node: {stream: replica}}. Raises Refused unless exactly one server
+    claims to be the leader.
+    """
     leading = [view[stream] for node, view in views.items() if stream in view and view[stream].leader == node]
     if len(leading) != 1:
         raise Refused(f"the stream {stream} has {len(leading) or 'no'} leaders")

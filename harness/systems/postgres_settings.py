@@ -70,7 +70,7 @@ def find_setting_error(options: Options) -> str | None:
 
 
 def select_server_parameters(options: Options) -> dict[str, str]:
-    """Return the settings that are parameters of the server."""
+    """Return the run's settings that are PostgreSQL parameters, as opposed to the adapter's own."""
     return {
         name: value
         for name, value in (options.extra or {}).items()

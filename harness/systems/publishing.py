@@ -75,8 +75,9 @@ class AcknowledgementTracker:
     async def collect_acknowledgements(self, wait: float) -> Sequence[Record]:
         """Return the acknowledgements that have arrived since the last call.
 
-        First wait up to `wait` seconds for the server to respond to the messages sent since that call. If
-        there are no new messages and no new acknowledgements, wait for all older pending messages instead.
+        This first waits up to `wait` seconds, until the server has responded to all messages that were sent
+        since the last call. If no message was sent and no acknowledgement has arrived since then, it waits
+        for all older pending messages instead.
         """
         if self.pending and not self._acknowledged and not self._has_sent:
             self._awaited.update(self.pending)

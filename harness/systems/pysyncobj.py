@@ -229,7 +229,10 @@ async def _post_request(http: HttpClient, name: str, arguments: Sequence[Any]) -
 
 
 async def _call_node(cluster: Cluster, node: str, name: str, *arguments: Any, timeout: float = 5.0) -> Any:
-    """Send one request on a new connection. Raises Refused, Indeterminate or TimeoutError."""
+    """Call the HTTP endpoint `name` of the node over a new connection, and return its result.
+
+    Raises Refused, Indeterminate or TimeoutError.
+    """
     http = HttpClient(cluster, node, PORT)
     try:
         async with asyncio.timeout(timeout):
@@ -239,7 +242,10 @@ async def _call_node(cluster: Cluster, node: str, name: str, *arguments: Any, ti
 
 
 async def _call_all_nodes(cluster: Cluster, options: Options, name: str, timeout: float = 1.5) -> list[Any]:
-    """Send a request to every node, and return the results of those that succeed in time."""
+    """Call the HTTP endpoint `name` of every node, and return the results that arrive in time.
+
+    Calls that fail are left out.
+    """
 
     async def call_node_ignoring_errors(node: str) -> list[Any]:
         try:

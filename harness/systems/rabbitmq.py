@@ -236,7 +236,10 @@ class RabbitMQ(System):
         return await _evaluate_erlang(cluster, options.nodes[0], LEADERLESS) == "{ok, false}"
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
-        """Return the node that most brokers name as the leader or master of the queue in use."""
+        """Return the leader (or master) of the workload's queue: the node that most brokers name.
+
+        Return None if no broker names one.
+        """
         running = [node for node in options.nodes if cluster.is_process_running(node)]
         responses = await asyncio.gather(*(_evaluate_erlang(cluster, node, LEADER) for node in running))
         node_of = {f"{{ok, '{_format_erlang_node_name(cluster, node)}'}}": node for node in options.nodes}

@@ -184,8 +184,8 @@ class RedisCluster(Redis):
         """Return the node's state, for comparison with the other nodes.
 
         The state consists of the slot owners that the node sees, and the workload's keys with their values.
-        Those keys are all in one shard. For a node outside that shard, they are read from the shard's master
-        according to that node.
+        Those keys are all in one shard. If `node` is outside that shard, the keys are read from the server
+        that `node` believes to be the shard's master.
         """
         from splitbrain.harness.history import VersionedValue
 
@@ -270,7 +270,10 @@ class RedisCluster(Redis):
         )
 
     def _find_smallest_shard(self, view: ClusterView, leaving: str) -> int:
-        """Return the first slot of the shard with the fewest replicas, not counting the member `leaving`."""
+        """Return the shard with the fewest replicas, identified by its first hash slot.
+
+        `leaving` is the ID of a member that is not counted as a replica.
+        """
         masters = [one.master for one in view.members if one.id != leaving]
 
         def count_replicas(shard: int) -> int:

@@ -67,7 +67,7 @@ class ClusterView:
         return next((one for one in self.members if any(slot in slots for slots in one.slots)), None)
 
     def list_slot_owners(self) -> list[RedisClusterNode | None]:
-        """Return the owner of each slot."""
+        """Return a list, indexed by hash slot, of the master that owns each slot, or None if unowned."""
         owners: list[RedisClusterNode | None] = [None] * SLOTS
         for member in self.members:
             for slots in member.slots:
@@ -117,7 +117,11 @@ class SlotMigrator:
         self._confirmed: set[int] = set()
 
     async def reshard(self, cluster: Cluster, nodes: Sequence[str], entry: str) -> None:
-        """Migrate a few slots among the masters that the node `entry` knows. Raises Refused if none moves."""
+        """Move a few hash slots to other shards. Raises Refused if no slot could be moved.
+
+        `entry` is the node to ask for the current slot owners. Afterwards, all `nodes` are asked whether they
+        agree on the new owners.
+        """
         if not self.shards:
             raise Refused("the run did not create this cluster, so it leaves the slots alone")
         failures = []

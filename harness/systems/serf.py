@@ -79,7 +79,10 @@ class Serf(System):
         await cluster.start(node, agent, {})
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every agent sees all agents as alive. The checker verifies how long that took."""
+        """Return whether every agent sees all agents as alive.
+
+        Whether they converged quickly enough is not tested here, but by the workload's checker.
+        """
         views = [await self.read_member_statuses(cluster, options, node) for node in options.nodes]
         return all(view == dict.fromkeys(options.nodes, "alive") for view in views)
 

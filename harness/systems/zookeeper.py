@@ -150,7 +150,11 @@ class ZooKeeper(System):
         return all(re.search(r"Mode: (?!read-only)", status) for status in statuses)
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
-        """Return the leader with the highest epoch, which is the upper half of a transaction id."""
+        """Return the server that reports being the leader, or None if none does.
+
+        If several do, return the one with the highest epoch, which is the upper 32 bits of its last
+        transaction id (zxid).
+        """
         statuses = await asyncio.gather(
             *(_fetch_status(cluster, node, _LOOKUP_SECONDS) for node in options.nodes)
         )

@@ -439,14 +439,18 @@ class FaultVerifyingCluster(Protocol):
 
 @runtime_checkable
 class SyscallFaultCluster(Protocol):
-    """A cluster that can hold, fail or kill at a system call on a file in a node's `data` directory.
+    """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.
 
-    It watches the calls whose capability it has (`file_calls.CAPABILITY_BY_CALL`), in each node's main
-    process and its descendants.
+    Only files in the node's `data` directory are affected. The cluster watches the calls of each node's main
+    process and its descendants. Each kind of call, such as "sync", needs its own capability
+    (`file_calls.CAPABILITY_BY_CALL`).
     """
 
     async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
-        """Return how often the node has made each watched call on each class of files."""
+        """Return how often the node has made each watched system call, for each class of files.
+
+        A class consists of the paths that differ only in their numbers, such as "wal/#.log".
+        """
         ...
 
     async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
@@ -468,9 +472,11 @@ class SyscallFaultCluster(Protocol):
         ...
 
     def has_syscall_fault(self, node: str) -> bool:
-        """Return whether a fault was armed on the node, and not disarmed since. It may have fired.
+        """Return whether a system call fault was armed on the node, and has not been disarmed since.
 
-        `kill`, `stop` and `power_off` disarm it, so their caller decides when the node starts again.
+        A fault that has fired still counts. `kill`, `stop` and `power_off` also disarm the fault. Code that
+        took the node down with one of them thus decides when it starts again, and the fault's nemesis leaves
+        it alone.
         """
         ...
 

@@ -20,12 +20,16 @@ _Result = TypeVar("_Result")
 
 @runtime_checkable
 class ClusterWithAdjustableSpeed(Protocol):
-    """A cluster whose clocks and timeouts can run faster. Its world must use `run`."""
+    """A cluster whose clocks and timeouts can run faster than real time.
+
+    Its world must run the harness on an `AcceleratedEventLoop`, with this module's function `run`.
+    """
 
     async def set_speed(self, speed: ClusterTimeScale) -> None:
-        """Run all future processes and clients at `speed`, which is relative to this machine's clocks.
+        """Make the clocks of all future processes and clients run at `speed`, relative to this machine's.
 
-        Call it once, before any is started. Raises SetupError, which names what a node lacks.
+        Call this once, before any process or client is started. Raises SetupError if a node does not support
+        it. The message says what the node lacks.
         """
         ...
 
@@ -66,8 +70,10 @@ def run(main: Coroutine[Any, Any, _Result]) -> _Result:
 
 @contextmanager
 def speed_up_running_loop(factor: int) -> Iterator[None]:
-    """Speed the running loop up within the block. Unless `factor` is 1, it must be an
-    `AcceleratedEventLoop`."""
+    """Make the running event loop's time pass `factor` times as fast as real time during the block.
+
+    Unless `factor` is 1, the loop must be an `AcceleratedEventLoop`.
+    """
     if factor == 1:
         yield
         return
@@ -81,6 +87,6 @@ def speed_up_running_loop(factor: int) -> Iterator[None]:
 
 
 def convert_real_to_loop_seconds(real_seconds: float) -> float:
-    """Return the seconds of the running loop's time that pass in `real_seconds`."""
+    """Convert a duration in real seconds to seconds on the running loop's clock, which may be faster."""
     loop = asyncio.get_running_loop()
     return real_seconds * loop.factor if isinstance(loop, AcceleratedEventLoop) else real_seconds

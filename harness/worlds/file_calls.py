@@ -47,7 +47,7 @@ class SyscallFault:
 
 
 class FileCallCount(NamedTuple):
-    """How often a node has made one call on one class of files."""
+    """How often a node has made one system call on one class of files, such as "sync" on "wal/#.log"."""
 
     call: Call
     file: str
@@ -58,5 +58,8 @@ class FileCallCount(NamedTuple):
 
 
 def classify_file(path: str) -> str:
-    """Return the path with `#` for each decimal or hexadecimal number: "wal/00a1.log" gives "wal/#.log"."""
+    """Return the file's class: its path with each decimal or hexadecimal number replaced by `#`.
+
+    For example, "wal/00a1.log" gives "wal/#.log".
+    """
     return _NUMBER.sub("#", path)

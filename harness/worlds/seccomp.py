@@ -36,14 +36,15 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def build_return_rule(action: int) -> bytes:
-    """Return a rule that always gives `action`."""
+    """Return a seccomp rule (a piece of BPF code) that always returns `action`, such as ALLOW."""
     return _encode_instruction(_RETURN, action)
 
 
 def build_argument_equals_rule(index: int, value: int, rule: bytes, mask: int = 0xFFFFFFFF) -> bytes:
-    """Return a rule that applies `rule` if the low 32 bits of an argument, under `mask`, equal `value`.
+    """Return a seccomp rule that runs `rule` if the system call's argument number `index` equals `value`.
 
-    Like every conditional rule, it otherwise falls through to the rule that is appended to it.
+    Only the argument's low 32 bits are compared, after a bitwise AND with `mask`. If they differ, execution
+    continues with the code that follows the returned rule, as with every conditional rule.
     """
     return (
         _load_argument(index)
@@ -53,7 +54,10 @@ def build_argument_equals_rule(index: int, value: int, rule: bytes, mask: int = 
 
 
 def build_argument_above_rule(index: int, value: int, rule: bytes) -> bytes:
-    """Return a rule that applies `rule` if the low 32 bits of an argument, unsigned, exceed `value`."""
+    """Return a seccomp rule that runs `rule` if the system call's argument number `index` exceeds `value`.
+
+    Only the argument's low 32 bits are compared, as an unsigned number.
+    """
     return _load_argument(index) + _build_conditional_jump(_JUMP_ABOVE, value, rule)
 
 
@@ -81,9 +85,10 @@ def assemble_filter(rules: Mapping[int, bytes]) -> bytes:
 
 
 def install_filter(program: bytes, flags: int = 0) -> int:
-    """Install a filter on the calling thread. Return its listener if `flags` has NEW_LISTENER, and else 0.
+    """Install the seccomp filter `program` on the calling thread. Raises OSError on failure.
 
-    Without CAP_SYS_ADMIN this sets no_new_privs, which disables set-user-ID programs. Raises OSError.
+    If `flags` has NEW_LISTENER, return the file descriptor on which the filter's notifications arrive.
+    Otherwise return 0. Without CAP_SYS_ADMIN this sets no_new_privs, which disables set-user-ID programs.
     """
     if (machine := os.uname().machine) != "x86_64":
         raise OSError(errno.ENOSYS, f"seccomp: the filter is for x86_64, and this machine is {machine}")
@@ -115,5 +120,5 @@ def _load_argument(index: int) -> bytes:
 
 
 def _build_conditional_jump(comparison: int, value: int, rule: bytes) -> bytes:
-    """Return instructions that run `rule` if the comparison with the loaded word holds, and else skip it."""
+    """Return BPF code that runs `rule` only if `comparison` holds between the accumulator and `value`."""
     return _encode_instruction(comparison, value, 0, len(rule) // _INSTRUCTION.size) + rule

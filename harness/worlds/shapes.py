@@ -73,7 +73,10 @@ class Shape:
 
     @property
     def is_held_or_trickling(self) -> bool:
-        """Whether packets are held or trickle, which only splitbrain's own packet handling can do."""
+        """Whether this shape holds packets back (`held`) or releases them slowly (`trickle_ms`).
+
+        netem can do neither, so such a link needs splitbrain's own packet queues.
+        """
         return self.held or self.trickle_ms > 0
 
     def speed_up(self, factor: int) -> Shape:

@@ -70,10 +70,11 @@ RIGHT = NO_SKEW  # the name of earlier releases
 
 @dataclass(frozen=True, slots=True)
 class ClusterTimeScale:
-    """The relation between a cluster's time and a host's.
+    """The mapping from a host's real time to a cluster's accelerated time.
 
-    A monotonic clock reads `factor` times the host's. The wall clock reads `cluster_ns` when the host's reads
-    `host_ns`, and advances `factor` times as fast. Neither depends on when a process starts.
+    The cluster's monotonic clock reads `factor` times the host's monotonic clock. The cluster's wall clock
+    reads `cluster_ns` when the host's reads `host_ns`, and advances `factor` times as fast. Neither clock
+    depends on when a process starts.
     """
 
     factor: int = 1

@@ -28,7 +28,10 @@ _ALL_THREADS = 1  # SECCOMP_FILTER_FLAG_TSYNC
 
 
 class ClockSpeedUpTracer:
-    """The tracer of processes that run at a higher speed. Use it from one thread only."""
+    """A ptrace tracer that makes the clocks and timeouts of processes run faster than the host's.
+
+    It also applies clock skews to those processes. Use it from one thread only.
+    """
 
     is_tracing = True
 
@@ -63,7 +66,10 @@ class ClockSpeedUpTracer:
             vdso.replace_skew(process, self._skew, self._since_ns, self._speed)
 
     def tick(self) -> None:
-        """Wake the threads whose deadline has passed on the skewed clock, when `next_tick_ms` says."""
+        """Wake the threads whose deadline has passed according to the skewed clock.
+
+        Call this periodically, at the interval that `next_tick_ms` gives.
+        """
         if self._skew != NO_SKEW:
             self._wake_overdue_threads()
 
@@ -80,9 +86,10 @@ class ClockSpeedUpTracer:
         return self._skew.compute_offset_ns(self._speed.to_cluster_ns(time.time_ns()) - self._since_ns)
 
     def read_time(self, process: int) -> tuple[int, int] | None:
-        """Return two times in nanoseconds whose difference is the skew that the process's vDSO applies.
+        """Return (skewed time, true time) in nanoseconds, or None if the process has exited or is paused.
 
-        Return None if the process has exited or is paused.
+        Only the difference between the two is meaningful. It is the clock skew that the process's vDSO
+        applies.
         """
         with suppress(ProcessLookupError):
             if process not in self.paused_threads:
@@ -94,7 +101,11 @@ class ClockSpeedUpTracer:
     # --- Traced threads
 
     def trace_forked_children(self) -> None:
-        """Prepare each child that this process forks from now on for `trace_new_child`."""
+        """Prepare for tracing the children that this process forks from now on.
+
+        Each child asks to be traced, and installs `timeouts.FILTER`. The caller must then pass it to
+        `trace_new_child`.
+        """
 
         def prepare_child() -> None:
             ptrace.trace_me()
@@ -177,7 +188,10 @@ class ClockSpeedUpTracer:
         ptrace.resume(thread)
 
     def trace_until_exit(self) -> None:
-        """Serve the threads that this process traces until none is left. It must have no other children."""
+        """Handle the ptrace stops and exits of all traced threads, until none is left.
+
+        The calling process must have no other children, because this waits for any child.
+        """
         with suppress(ChildProcessError):
             while True:
                 thread, status = os.waitpid(-1, 0)
@@ -191,9 +205,10 @@ class ClockSpeedUpTracer:
 
 
 def accelerate_own_process(speed: ClusterTimeScale) -> None:
-    """Run the calling process, and all that it starts, at `speed` from now on. Raises vdso.ClockUnsupported.
+    """Speed up the clocks and timeouts of the calling process, and of all that it starts, to `speed`.
 
-    A new child process becomes the tracer. No other thread may start a thread or process meanwhile.
+    This forks a child process, which traces the caller from then on. During the call, no other thread may
+    start a thread or process. Raises vdso.ClockUnsupported on failure.
     """
     process = os.getpid()
 
@@ -217,7 +232,7 @@ def accelerate_own_process(speed: ClusterTimeScale) -> None:
 
 
 def explain_why_unavailable() -> str | None:
-    """Return why processes cannot run faster on this machine, or None if they can.
+    """Return why the clocks of processes cannot be sped up on this machine, or None if they can.
 
     To find out, this speeds up a temporary child process.
     """
@@ -239,9 +254,10 @@ def explain_why_unavailable() -> str | None:
 
 
 def _run_in_child(work: Callable[[], None], then: Callable[[], None] = lambda: None) -> tuple[int, str]:
-    """Fork, and wait until the child has done `work`. Return its pid, and its error message or "".
+    """Fork a child process, and wait until it has called `work`.
 
-    If `work` succeeds, the child goes on with `then`, without the descriptors that it inherited.
+    Return the child's pid and the message of the exception that `work` raised, or "" if it succeeded. After a
+    success, the child closes all its file descriptors and calls `then`, for which the parent does not wait.
     """
     reader, writer = os.pipe()
     if (child := os.fork()) == 0:

@@ -41,7 +41,10 @@ class ClockSkewController:
 
     @property
     def is_tracing(self) -> bool:
-        """Whether a new child must be forked, and passed to `trace_new_child`."""
+        """Whether new child processes must be traced, which is the case while the clock is skewed.
+
+        The caller must then start each child with fork, and pass it to `trace_new_child`.
+        """
         return self.is_skewed
 
     @property

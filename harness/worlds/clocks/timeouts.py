@@ -53,7 +53,7 @@ and continues it with restart_syscall after the second."""
 
 
 class _TimeArguments(NamedTuple):
-    """The arguments through which a system call takes and returns times."""
+    """The positions and format of a system call's time arguments, such as its timeout."""
 
     timeout: int
     """The index of the pointer to the timeout."""
@@ -107,7 +107,10 @@ FILTER = _assemble_filter()
 
 
 class SyscallWithShortenedTimeout:
-    """A system call whose timeout is shortened. The methods need its thread stopped, and raise OSError."""
+    """A traced thread's system call, whose timeout is shortened to match the cluster's faster clock.
+
+    Call the methods only while the thread is in a ptrace stop. They raise OSError if they cannot access it.
+    """
 
     def __init__(self, thread: int, registers: list[int], speed: ClusterTimeScale) -> None:
         self._thread = thread
@@ -180,7 +183,10 @@ class SyscallWithShortenedTimeout:
         return None
 
     def _read_times(self, address: int, signature: _TimeArguments) -> list[int] | None:
-        """Return the times at `address` in nanoseconds, or None if the kernel would reject them."""
+        """Read the timespecs or timevals at `address` in the thread's memory, as nanoseconds.
+
+        `signature` gives their number and unit. Return None if the kernel would reject them as invalid.
+        """
         words = ptrace.peek_words(self._thread, address, 2 * signature.times)
         seconds, fractions = words[::2], [word * signature.unit_ns for word in words[1::2]]
         # select accepts a million microseconds or more.
@@ -189,14 +195,22 @@ class SyscallWithShortenedTimeout:
         return [whole * _SECOND + fraction for whole, fraction in zip(seconds, fractions, strict=True)]
 
     def _point_argument_at_copy(self, index: int, words: Sequence[int]) -> None:
-        """Write `words` below the stack's red zone, and point the argument at `index` to them."""
+        """Make the system call's argument number `index` point to a copy of `words` on the thread's stack.
+
+        The copy lies below the red zone, the area under the stack pointer that the program may still be
+        using.
+        """
         self._copy_address = (self._registers[RSP] - _RED_ZONE_BYTES - 8 * len(words)) & ~7
         self._overwritten = ptrace.peek_words(self._thread, self._copy_address, len(words))
         ptrace.poke_words(self._thread, self._copy_address, words)
         self._changed[_ARGUMENTS[index]] = self._copy_address
 
     def restore_after_return(self) -> bool:
-        """Undo the changes to a call that has returned. Return whether restart_syscall may continue it."""
+        """Restore the registers and memory that `shorten` changed, after the system call has returned.
+
+        Return whether the call was interrupted in such a way that the kernel may continue it with
+        restart_syscall(2).
+        """
         registers = ptrace.get_registers(self._thread)
         result = registers[RAX]
         if result == _ERESTART_RESTARTBLOCK and self._is_absolute:
@@ -233,10 +247,11 @@ class SyscallWithShortenedTimeout:
 def shorten_syscall_timeout(
     thread: int, speed: ClusterTimeScale, skew_ns: int, interrupted: SyscallWithShortenedTimeout | None
 ) -> SyscallWithShortenedTimeout | None:
-    """Shorten the timeout of the call at which `FILTER` has stopped the thread. Raises OSError.
+    """Shorten the timeout of the system call at which the seccomp filter `FILTER` has stopped the thread.
 
-    Return the call if it must be finished when it returns. `interrupted` is the thread's last call, if
-    restart_syscall may continue it.
+    Return the changed call, whose `restore_after_return` must be called when the system call returns. Return
+    None if there is nothing to restore. `interrupted` is the thread's previous call, if that was interrupted.
+    It is returned if the current call is the restart_syscall(2) that continues it. Raises OSError.
     """
     registers = ptrace.get_registers(thread)
     number = registers[ORIG_RAX]
@@ -253,6 +268,9 @@ def shorten_syscall_timeout(
 
 
 def _encode_times(times_ns: Sequence[int], unit_ns: int) -> list[int]:
-    """Return the fields of a timespec or timeval for each time, rounded up to `unit_ns`."""
+    """Convert times in nanoseconds to a flat list of (seconds, fraction) fields, as in a timespec or timeval.
+
+    `unit_ns` is the unit of the fraction, which is rounded up.
+    """
     pairs = (divmod(-(-time // unit_ns), _SECOND // unit_ns) for time in times_ns)
     return [word for seconds, fraction in pairs for word in (min(seconds, MINUS_ONE >> 1), fraction)]

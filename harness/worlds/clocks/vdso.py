@@ -271,9 +271,10 @@ def _pack_variables(skew: Skew, since_ns: int, speed: ClusterTimeScale) -> bytes
 
 
 def replace_skew(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale) -> None:
-    """Change the skew of a patched process without stopping it. `since_ns` must differ from the last one.
+    """Change the clock skew of a process whose vDSO is already patched, without stopping the process.
 
-    Raises OSError.
+    `since_ns` is the time at which `skew` was applied. It must differ from that of the previous skew, because
+    the patched code uses it to notice a concurrent change. Raises OSError.
     """
     address, variables = _find_vdso(process) + _read_layout().room, _pack_variables(skew, since_ns, speed)
     with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:

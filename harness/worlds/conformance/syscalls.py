@@ -129,7 +129,10 @@ def _get_cluster(probes: ProbeClient) -> SyscallFaultCluster:
 
 @asynccontextmanager
 async def _hold_append(probes: ProbeClient, fault: SyscallFault) -> AsyncIterator[asyncio.Future[Any]]:
-    """Start n1, and make it append "held". Yield the future of the response once `fault` holds that write."""
+    """Arm `fault` on node n1, and make n1 append the text "held" to a file.
+
+    The block is entered once the fault is delaying that write. It receives the future of n1's response.
+    """
     cluster = _get_cluster(probes)
     await probes.start("n1")
     before = await cluster.count_file_calls("n1")

@@ -176,7 +176,7 @@ class Session:
         heapq.heappush(self._later, (time.monotonic() + seconds, next(self._order), callback))
 
     def release_held_responses(self) -> None:
-        """Send the responses that were delayed without a limit."""
+        """Send the FUSE responses that were delayed indefinitely to simulate a stalled disk."""
         held, self._held = self._held, {}
         for request_id, finish in held.items():
             self._respond(request_id, finish)

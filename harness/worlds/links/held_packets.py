@@ -73,11 +73,11 @@ class _TcpSegment(NamedTuple):
 
     @property
     def length(self) -> int:
-        """The number of sequence numbers that the payload and a FIN take."""
+        """The segment's length in TCP sequence numbers: one for each byte of payload, and one for a FIN."""
         return len(self.payload) + (self.tcp_header[13] & _FIN)
 
     def split(self, size: int) -> tuple[_TcpSegment, _TcpSegment]:
-        """Return a segment with the first `size` bytes, and one with the rest and any FIN."""
+        """Split the segment in two after `size` bytes of payload. A FIN flag goes to the second segment."""
         first, rest = bytearray(self.tcp_header), bytearray(self.tcp_header)
         first[13] &= ~_FIN
         rest[4:8] = ((self.sequence + size) % _SEQUENCE_SPACE).to_bytes(4)
@@ -107,7 +107,7 @@ def compute_checksum(data: bytes | bytearray) -> bytes:
 
 @dataclass(slots=True)
 class _DatagramQueue:
-    """The held packets of a link that are not TCP."""
+    """A queue of the non-TCP packets that are held back on one link. They are released in random order."""
 
     items: list[bytes] = field(default_factory=list)
     due: float = math.inf
@@ -152,17 +152,27 @@ def _is_segment_contained_in(segment: _TcpSegment, other: _TcpSegment) -> bool:
 
 
 class HeldPacketQueues(Generic[_Link]):
-    """The packets that wait on held and trickling links. Times are those of `time.monotonic`."""
+    """The queues of packets that are held back (`Shape.held`) or released slowly (`Shape.trickle_ms`).
+
+    Times are those of `time.monotonic`.
+    """
 
     def __init__(self, offload_bytes: int = 0, link_header_bytes: int = 0) -> None:
-        """A frame has a header that describes its offloads, a link-layer header, and an IP packet."""
+        """Create empty queues for frames with the given header sizes.
+
+        A frame starts with a header of `offload_bytes` bytes that describes its checksum and segmentation
+        offloads. A link-layer header of `link_header_bytes` bytes follows, and then the IP packet.
+        """
         self._offload_bytes = offload_bytes
         self._ip_offset = offload_bytes + link_header_bytes
         self._shapes: Mapping[_Link, Shape] = {}
         self._queues: dict[tuple[_Link, bytes], _ConnectionQueue | _DatagramQueue] = {}
 
     def configure(self, shapes: Mapping[_Link, Shape], now: float) -> list[tuple[_Link, bytes]]:
-        """Set the shapes of all links. Return the frames that waited on links which are now open."""
+        """Replace the shapes of all links, which say whether each link holds back its packets.
+
+        Return the queued (link, frame) pairs of the links that no longer do. The caller must deliver them.
+        """
         self._shapes = {link: shape for link, shape in shapes.items() if shape.is_held_or_trickling}
         flushed = []
         for (link, connection), queue in list(self._queues.items()):
@@ -176,7 +186,10 @@ class HeldPacketQueues(Generic[_Link]):
         return flushed
 
     def try_to_hold_frame(self, link: _Link, frame: bytes, now: float) -> bool:
-        """Take the frame and return True, or return False if the caller should deliver it now."""
+        """Queue the frame if its link holds back such packets, and return whether it was taken.
+
+        If the result is False, the caller must deliver the frame now.
+        """
         if link not in self._shapes:
             return False
         segment = _TcpSegment.parse(frame[self._ip_offset :])
@@ -198,14 +211,14 @@ class HeldPacketQueues(Generic[_Link]):
         return True
 
     def release_due_frames(self, now: float) -> Iterator[tuple[_Link, bytes]]:
-        """Yield one piece from each queue whose gap has passed."""
+        """Remove and yield one (link, frame) pair from each queue whose next release time has come."""
         due = [(link, queue) for (link, _), queue in self._queues.items() if queue.due <= now]
         for link, queue in sorted(due, key=lambda item: item[1].due):
             yield link, queue.pop_next_frame(is_flushing=False)
             self._schedule_next_release(link, queue, now)
 
     def find_next_release_time(self) -> float:
-        """Return when the next piece is due, or infinity."""
+        """Return when the next queued frame is due for release, or infinity if none is scheduled."""
         return min((queue.due for queue in self._queues.values()), default=math.inf)
 
     def _schedule_next_release(

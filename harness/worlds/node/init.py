@@ -101,7 +101,10 @@ class FaultHandler(Protocol):
         ...
 
     def handle_request(self, request: dict[str, Any]) -> object:
-        """Execute a request to inject or heal a fault, and return its result. Raises Refused or OSError."""
+        """Execute a request to inject or heal a fault, and return its result.
+
+        Raises RequestRejected or OSError.
+        """
         ...
 
     def heal(self) -> None:
@@ -289,7 +292,10 @@ class _InitProcess:
             self._call_with_skew_controller(lambda clock: clock.trace_new_child(made))
 
     def _get_or_start_syscall_supervisor(self, calls: list[str]) -> SyscallSupervisor:
-        """Return the supervisor of system calls. The first request starts it, and decides what it watches."""
+        """Return the node's `SyscallSupervisor`, and start it on first use.
+
+        `calls` are the system calls that it watches. They are ignored if it has already been started.
+        """
         from splitbrain.harness.worlds.node import syscalls  # imported late: few nodes need it
 
         if self._syscalls is None:
@@ -318,8 +324,11 @@ class _InitProcess:
         return "T" in states if states and not self._was_killed_at_syscall else None
 
     def _list_thread_states(self) -> Iterator[tuple[str, str, str]]:
-        """Yield each thread's pid, name and state. A stop for the `ClockSpeedUpTracer` counts as running
-        (R)."""
+        """Yield the pid, name and state (proc(5)) of each thread on the node.
+
+        A thread that the `ClockSpeedUpTracer` has stopped briefly is reported as running (R), unless it is
+        paused.
+        """
         if self._fast_clock is None:
             yield from _list_threads()
             return
@@ -331,7 +340,7 @@ class _InitProcess:
     def _await_thread_states(self, what: str, done: Callable[[str], bool]) -> None:
         """Wait until `done` accepts the state (proc(5)) of every thread on the node, except the init's.
 
-        Raises Refused on a timeout. `what` names the awaited state in that error's message.
+        Raises RequestRejected on a timeout. `what` names the awaited state in that error's message.
         """
         deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
         while waiting := [(name, state) for _, name, state in self._list_thread_states() if not done(state)]:

@@ -121,13 +121,17 @@ class _HeldCall:
 
 
 class SyscallSupervisor:
-    """The thread that answers a node's watched calls, and the state of the node's one fault.
+    """Intercepts a node's system calls on files through seccomp, counts them, and injects a fault into one.
 
-    Only a node's init may create it, because a kill signals every other process of the pid namespace.
+    It runs its own thread, and has at most one armed fault. Only a node's init process may create it, because
+    it kills the node by signalling every other process of the pid namespace.
     """
 
     def __init__(self, directory: str, calls: Collection[str]) -> None:
-        """Start the thread. `calls` are watched on the files under `directory`, which has no symlinks."""
+        """Start the thread that handles the system calls `calls`, such as "sync", on files under `directory`.
+
+        The path `directory` must not contain symlinks.
+        """
         self._prefix = os.fsencode(directory) + b"/"
         self._filter = _assemble_filter(calls)
         self._is_filtering_children = False
@@ -150,7 +154,10 @@ class SyscallSupervisor:
 
     @contextmanager
     def install_filter_in_children(self) -> Iterator[None]:
-        """Install the filter in each process that is forked during the block, and count a new start-up."""
+        """Install the seccomp filter in each process that is forked during the block.
+
+        This also begins a new start-up period, whose calls are counted separately from later ones.
+        """
         with self._lock:
             self._startup_ends, self._has_killed = None, False
         self._is_filtering_children = True
@@ -177,23 +184,28 @@ class SyscallSupervisor:
             self._has_killed = False
 
     def arm(self, fault: SyscallFault) -> None:
-        """Replace the node's fault. It stays armed until it fires, also across a start of the node."""
+        """Arm `fault` in place of any earlier one. It stays armed until it fires, even across a restart."""
         with self._lock:
             self._release_held_call()
             self._fault, self._calls_left, self._outcome = fault, fault.ordinal, None
             self._armed_at = time.monotonic()
 
     def disarm(self) -> dict[str, Any] | None:
-        """End the latest fault, and return what it did (`worlds.SyscallFaultCluster`), or None."""
+        """Disarm the fault, and end the delay of any system call that it is holding back.
+
+        Return the report that `worlds.SyscallFaultCluster.disarm_syscall_fault` describes, or None if the
+        fault never fired.
+        """
         with self._lock:
             self._release_held_call()
             self._fault = None
             return self._outcome
 
     def release_held_call_or_kill(self) -> None:
-        """Let a held call proceed now, or kill the node if the fault is a `hold-kill`.
+        """End the delay of the system call that a fault is holding back, if there is one.
 
-        A held thread can be neither stopped nor traced.
+        The call proceeds, unless the fault's action is `hold-kill`, which kills the node instead. Use this
+        before stopping or tracing the node's threads, which is impossible while one is held in a call.
         """
         with self._lock:
             self._release_held_call()
@@ -268,7 +280,10 @@ class SyscallSupervisor:
                 _resume_or_fail_call(listener, notification, getattr(errno, fault.action))
 
     def _find_data_file(self, thread: int, syscall: _Syscall, arguments: Sequence[int]) -> str | None:
-        """Return the call's file relative to the data directory, or None if it is elsewhere or is no file."""
+        """Return the path of the file that a system call acts on, relative to the node's data directory.
+
+        Return None if the file is outside that directory, or if the arguments do not refer to a file.
+        """
         descriptor = _AT_FDCWD if syscall.descriptor is None else arguments[syscall.descriptor] & 0xFFFFFFFF
         link = (
             b"/proc/%d/cwd" % thread if descriptor == _AT_FDCWD else b"/proc/%d/fd/%d" % (thread, descriptor)
@@ -286,7 +301,10 @@ class SyscallSupervisor:
         return path[len(self._prefix) :].decode(errors="replace") or "."
 
     def _count_call(self, call: Call, file: str) -> SyscallFault | None:
-        """Count a call on a class of files, and return the fault if it fires at this call."""
+        """Count one system call on the class of files `file`, such as "wal/#.log".
+
+        If the armed fault is due at this call, disarm it and return it. Otherwise return None.
+        """
         key, now = (call, file), time.monotonic()
         if self._startup_ends is None:
             self._startup_ends = now + STARTUP_SECONDS
@@ -320,7 +338,10 @@ class SyscallSupervisor:
 
 
 def _resume_or_fail_call(listener: int, notification: int, error: int = 0) -> None:
-    """Let a waiting call go on, or make it fail with `error` unless that is 0."""
+    """Respond to a seccomp notification: let its system call proceed if `error` is 0, or else fail it.
+
+    `error` is the errno with which the call fails.
+    """
     response = _RESPONSE.pack(notification, 0, -error, 0 if error else _CONTINUE)
     while True:
         try:

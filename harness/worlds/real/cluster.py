@@ -150,7 +150,7 @@ class RealCluster(ABC):
         self._speed = speed
 
     def _scale_shapes_to_real_time(self, links: Mapping[Link, Shape]) -> Mapping[Link, Shape]:
-        """Convert the delays and rates of links from the cluster's time to the kernel's."""
+        """Convert the links' delays and rates from the cluster's accelerated time to real time."""
         return {link: shape.speed_up(self._speed.factor) for link, shape in links.items()}
 
     async def _kill_nodes(self) -> None:
@@ -305,7 +305,11 @@ class RealCluster(ABC):
         return await host.create_client(factory, arguments)
 
     async def _start_client_host_at_speed(self, at: str | None) -> ClientHost:
-        """Start a client host whose time is the cluster's, so that its heartbeats and leases keep pace."""
+        """Start a process in which clients run, and make its clocks run at the cluster's speed.
+
+        The clients' heartbeats and lease renewals then keep pace with the nodes. `at` is the node whose links
+        the clients share, if any.
+        """
         host = await self._start_client_host(at)
         if self._speed.factor != 1:
             try:

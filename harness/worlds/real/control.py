@@ -203,7 +203,10 @@ class NodeHandle:
         return float(process_ns - (before_ns + after_ns) // 2) / 1e9
 
     async def measure_host_clock_error_ns(self) -> int:
-        """Return how far the host's wall clock is ahead of ours, or 0 if they agree within the round trip."""
+        """Return how many nanoseconds the wall clock of the node's host is ahead of the harness's.
+
+        Return 0 if the difference is too small to measure, given the round-trip time of the request.
+        """
         before_ns = time.time_ns()
         host_ns: int = await self._channel.send_request_for_result({"op": "host time"})
         after_ns = time.time_ns()
@@ -236,7 +239,10 @@ class NodeHandle:
         user: str | None = None,
         watch: Sequence[str] = (),
     ) -> None:
-        """Start the node's main process. `watch` has the calls at which it may get faults, such as "sync"."""
+        """Start the node's main process.
+
+        `watch` lists the system calls, such as "sync", to intercept so that faults can be injected into them.
+        """
         if self._main is not None:
             raise SetupError(f"{self._node} already runs a process: stop or kill it first")
         self._main = next(self._ids)

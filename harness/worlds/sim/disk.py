@@ -280,7 +280,11 @@ class Disk:
         return source_at, target_at
 
     def _draw_contents_after_power_cut(self, file: _File) -> bytearray | None:
-        """Draw the contents that the file has after a power cut, or None if it is gone."""
+        """Return the file's contents after a power cut, or None if the file no longer exists.
+
+        A random number of its unsynced changes survive, oldest first. The next one may be torn if it is an
+        append.
+        """
         survivors = self._draw_integer_below(len(file.changes) + 1)
         left = file.durable
         for change in file.changes[:survivors]:
@@ -298,7 +302,10 @@ class Disk:
         return self._zero_sectors(data, offset)
 
     def _zero_sectors(self, data: bytes, offset: int) -> bytes:
-        """Return `data`, written at `offset`, with random sectors zeroed."""
+        """Return a copy of `data` in which random disk sectors are zeroed.
+
+        `offset` is the position of `data` in its file, which determines the sector boundaries.
+        """
         left = bytearray(data)
         begin = 0
         while begin < len(data):

@@ -265,10 +265,10 @@ class SimulatedLoop(NetworkingEventLoopBase):
             raise failure
 
     def _refill_ready_queue(self, ready: Any) -> None:
-        """Fill the empty `ready` queue.
+        """Put the next callbacks to run into `ready`, which is empty.
 
-        A callback of `call_when_idle` goes first, if there is one. Otherwise time jumps to the earliest
-        timers, which become ready.
+        If a callback of `call_when_idle` is waiting, only that one is added. Otherwise virtual time jumps to
+        the earliest timer, and all timers that are due then are added. Raises Deadlock if there is none.
         """
         if self._when_idle:
             self.call_soon(self._when_idle.popleft(), context=make_harness_context())

@@ -66,7 +66,7 @@ def parse(inventory: Inventory, path: Path, text: str) -> None:
 
 
 def is_yaml(text: str) -> bool:
-    """Return whether the first line that is not a comment starts a YAML document."""
+    """Return whether an inventory file is YAML, judging by its first line that is not blank or a comment."""
     lines = (line.strip() for line in text.split("\n"))
     return bool(_YAML_START.match(next((line for line in lines if line and line[0] not in "#;"), "")))
 

@@ -211,7 +211,10 @@ def _parse_destination(packet: bytes) -> bytes:
 
 
 def _send_raw_packet(packet: bytes) -> None:
-    """Send a complete IP packet through a raw socket, past the queues. It is lost if its route is gone."""
+    """Send a complete IP packet through a raw socket, marked so that it bypasses the netfilter queues.
+
+    Errors are ignored, so the packet is lost if there is no longer a route to its destination.
+    """
     family = socket.AF_INET6 if packet[0] >> 4 == 6 else socket.AF_INET
     with suppress(OSError), socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as sock:
         sock.setsockopt(socket.SOL_SOCKET, _SO_MARK, _COPY)

@@ -131,7 +131,7 @@ class RemoteProgram:
         return data
 
     def take_buffered_bytes(self) -> bytes:
-        """Return and clear the bytes that were received after the last line."""
+        """Remove and return the program's output that has been received, but not read yet."""
         rest, self._unread = self._unread, b""
         return rest
 

@@ -39,7 +39,10 @@ def explain_why_unavailable() -> Sequence[str]:
 
 
 def explain_why_messages_cannot_be_held() -> str | None:
-    """Return why this host has no netfilter queues, or None. netem cannot hold messages."""
+    """Return why this host cannot hold back messages on a link, or None if it can.
+
+    Holding messages needs netfilter queues, because netem cannot do it.
+    """
     return next(iter(_probe_shaping_mechanisms(nfqueue.explain_why_unavailable)), None)
 
 
