@@ -94,7 +94,7 @@ def _build_error(code: DefiniteErrorCode, text: str) -> _Fields:
 
 
 class _LinearizableStore:
-    """A linearizable store that keeps every past state. State n is the result of the first n writes."""
+    """A linearizable store that keeps every past state. Revision n is the state after n writes."""
 
     def __init__(self) -> None:
         self._random = Random(0)
@@ -103,18 +103,18 @@ class _LinearizableStore:
 
     def execute_request(self, node: str, key: str, body: _Fields) -> _Fields:
         """Execute a read, write or cas, and return the reply."""
-        return self._execute_on_nth_state(key, body, self._writes)
+        return self._execute_at_revision(key, body, self._writes)
 
-    def _execute_on_nth_state(self, key: str, body: _Fields, state: int) -> _Fields:
-        reply, written = _compute_reply_and_new_value(body, self._find_value_in_nth_state(key, state))
+    def _execute_at_revision(self, key: str, body: _Fields, revision: int) -> _Fields:
+        reply, written = _compute_reply_and_new_value(body, self._find_value_at_revision(key, revision))
         if written is not _MISSING:
             self._writes += 1
             self._versions[key].append((self._writes, written))
         return reply
 
-    def _find_value_in_nth_state(self, key: str, state: int) -> Any:
+    def _find_value_at_revision(self, key: str, revision: int) -> Any:
         versions = self._versions[key]
-        place = bisect_right(versions, state, key=lambda one: one[0])
+        place = bisect_right(versions, revision, key=lambda one: one[0])
         return versions[place - 1][1] if place else _MISSING
 
 
@@ -133,12 +133,12 @@ class _SequentialStore(_LinearizableStore):
     def execute_request(self, node: str, key: str, body: _Fields) -> _Fields:
         oldest = max(self._seen[node], self._writes - _STALE_STATES_MAX)
         self._seen[node] = self._random.randint(oldest, self._writes)
-        value = self._find_value_in_nth_state(key, self._seen[node])
+        value = self._find_value_at_revision(key, self._seen[node])
         reply, written = _compute_reply_and_new_value(body, value)
         if written is not _MISSING and (
             value is _MISSING or _to_canonical_json(written) != _to_canonical_json(value)
         ):
-            reply = self._execute_on_nth_state(key, body, self._writes)
+            reply = self._execute_at_revision(key, body, self._writes)
             self._seen[node] = self._writes
         return reply
 
@@ -151,4 +151,4 @@ class _LastWriteWinsStore(_LinearizableStore):
     def execute_request(self, node: str, key: str, body: _Fields) -> _Fields:
         if self._random.random() < 0.25:
             self._replica = self._writes
-        return self._execute_on_nth_state(key, body, self._random.choice((self._replica, self._writes)))
+        return self._execute_at_revision(key, body, self._random.choice((self._replica, self._writes)))

@@ -266,7 +266,7 @@ class SyscallSupervisor:
             _resume_or_fail_call(listener, notification)
             return
         with self._lock:
-            fault = self._count_call(syscall.call, _classify_file(path))
+            fault = self._count_call_and_take_due_fault(syscall.call, _classify_file(path))
             if fault is None:
                 _resume_or_fail_call(listener, notification)
                 return
@@ -300,7 +300,7 @@ class SyscallSupervisor:
             return None
         return path[len(self._prefix) :].decode(errors="replace") or "."
 
-    def _count_call(self, call: Call, file: str) -> SyscallFault | None:
+    def _count_call_and_take_due_fault(self, call: Call, file: str) -> SyscallFault | None:
         """Count one system call on the class of files `file`, such as "wal/#.log".
 
         If the armed fault is due at this call, disarm it and return it. Otherwise return None.
