@@ -366,7 +366,10 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
 
 
 def _has_time_bound(promise: Promise | None, options: Options) -> bool:
-    """Return whether reads may be stale for a while, so that a late write can look like a lost one."""
+    """Return whether the system may serve stale reads for a while, under this promise and these options.
+
+    If so, a write that only becomes visible late can look like a lost write.
+    """
     if promise is None:
         return False
     return promise.staleness is not None or (
@@ -375,7 +378,11 @@ def _has_time_bound(promise: Promise | None, options: Options) -> bool:
 
 
 class _TimeBoundChecker:
-    """A wrapper for a checker whose violations may come from a lack of time, which a higher speed causes."""
+    """A wrapper for a checker that can mistake a slow system for a faulty one.
+
+    It marks the violations that depend on timing as excused by `--speed`, which makes the machine seem slower
+    to the cluster.
+    """
 
     def __init__(self, checker: Checker) -> None:
         self._checker = checker

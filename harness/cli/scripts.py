@@ -60,7 +60,11 @@ _SILENCE_SECONDS_MAX = 15.0
 
 
 def find_script_source(path: Path) -> Path | None:
-    """Return the real run's directory or the fault script that `path` names, or None for another scenario."""
+    """Return the input from which `splitbrain shrink` can search for a fault script, given the user's `path`.
+
+    That is the directory of a run on real processes, or a scenario file that has a fault script. Return None
+    for a simulated run or any other scenario, which is shrunk operation by operation.
+    """
     directory = path.parent if path.name == "scenario.json" and (path.parent / "test.json").exists() else path
     if not directory.is_dir():
         return path if scenario.read(path).script is not None else None
@@ -98,7 +102,10 @@ def _format_command(name: str, options: argparse.Namespace, file: Path, *flags: 
 
 
 def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
-    """Search for a script with the failure of `source`, a run or a script, and return the exit code."""
+    """Search for a short fault script that reproduces the failure of `source`, and return the exit code.
+
+    `source` is the directory of a failed run, or the file of an earlier fault script.
+    """
     budget = _parse_budget(options, BUDGET_SECONDS)
     first = _read_run(options, source) if source.is_dir() else _read_script(options, source)
     out = options.out or (
@@ -136,7 +143,7 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
 
 
 def _read_script(options: argparse.Namespace, path: Path) -> list[Scenario]:
-    """Return the first candidates for the script in `path`: itself, and its variants."""
+    """Read the fault script in `path`, and return the scripts to try first: that script and its variants."""
     script = scenario.read(path)
     if not options.trust:
         scenario.check_trust(script, path)
@@ -148,7 +155,7 @@ def _read_script(options: argparse.Namespace, path: Path) -> list[Scenario]:
 
 
 def _read_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
-    """Return the first candidates for the run in `directory`."""
+    """Read the failed run in `directory`, and return the scripts to try first, built from its faults."""
     record, results = store.read_test(directory), store.read_results(directory)
     symptoms = script_extraction.list_symptoms(results)
     if not symptoms:
@@ -209,7 +216,10 @@ def _print_progress(line: str) -> None:
 
 
 class _SearchProgress:
-    """Prints a line whenever the best script or its counts change, and saves that script."""
+    """A reporter of a script search's progress.
+
+    When the best script or its numbers of runs and failures change, it prints a line and saves the script.
+    """
 
     def __init__(self, search: ScriptSearch, out: Path) -> None:
         self._search = search

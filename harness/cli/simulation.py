@@ -322,7 +322,11 @@ def _run_replay(options: argparse.Namespace) -> int:
 
 
 def _run_shrink(options: argparse.Namespace) -> int:
-    """Shrink a real run to a fault script, and anything else operation by operation."""
+    """Implement `splitbrain shrink`, and return the exit code.
+
+    A run on real processes, or a fault script, is shrunk to a short fault script. A seed, a simulated run or
+    any other scenario is shrunk by removing operations and faults, and so is any input with `--operations`.
+    """
     from splitbrain.harness.cli import scripts
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation.scenario import BrokenScenario

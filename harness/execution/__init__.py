@@ -141,7 +141,7 @@ def execute_run(
 
 
 def copy_record_at_normal_speed(record: TestRecord) -> TestRecord:
-    """Return the record of the same run at normal speed, starting now."""
+    """Return a copy of the record for repeating its run without `--speed`. The copy's start time is now."""
     command = [word for word in record.command if not word.startswith("--speed=")]
     return msgspec.structs.replace(record, speed=1, command=command, started=store.format_current_time())
 

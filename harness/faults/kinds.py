@@ -117,10 +117,13 @@ KINDS: Mapping[str, FaultKind] = {
 def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     """Return the `FaultKind` for a name such as "partition".
 
-    An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow, stalled
-    and broken disks have the same name in a history, and so have holds and kills at system calls, and
-    pauses with and without held messages. To tell them apart, pass the `value` with which the start
-    operation completed.
+    An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes.
+
+    Some kinds share a name in the history. To tell them apart, pass the `value` with which the start
+    operation completed. These are:
+    - slow, stalled and broken disks;
+    - faults that delay a system call, and faults that kill the node at one;
+    - pauses with and without held-back messages.
     """
     kind = KINDS.get(name)
     if kind is None:

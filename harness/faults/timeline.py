@@ -290,8 +290,8 @@ ANY_NODE = "*"
 def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
     """Map each node to the time, in seconds, of the first fault on it that no system has to survive.
 
-    The time is that of the invocation. A fault with unknown victims is listed under `ANY_NODE`. So is one of
-    an unknown kind, or one whose start did not complete.
+    The time is that of the fault's invocation. A fault is listed under the key `ANY_NODE` if its victims are
+    unknown, if its kind is unknown, or if the operation that started it did not succeed.
     """
     times: dict[str, float] = {}
     for begun, completed in history.nemesis:
@@ -310,7 +310,10 @@ def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
 
 
 def is_exit_allowed(times: Mapping[str, float], node: str, at: float) -> bool:
-    """Return whether one of the `find_unsurvivable_fault_times` explains an exit of `node` at time `at`."""
+    """Return whether `node` may exit at the time `at`, because a fault that it need not survive came before.
+
+    `times` is the result of `find_unsurvivable_fault_times`.
+    """
     return any(name in times and times[name] <= at for name in (node, ANY_NODE))
 
 

@@ -57,9 +57,9 @@ class TrialStatistics:
                     self._has_appeared[text] = self._has_appeared.get(text, False) or run.trial.aimed > 0
 
     def is_never_logged(self, text: str) -> bool:
-        """Return whether trials have waited for this log text, and all in vain.
+        """Return whether earlier trials waited for `text` in the nodes' logs, and none of them saw it.
 
-        Log messages differ between the versions of a system.
+        That can happen because log messages differ between the versions of a system.
         """
         return not self._has_appeared.get(text, True)
 
@@ -73,13 +73,18 @@ class TrialStatistics:
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
 
     def compute_fault_weight(self, kind: str) -> float:
-        """Return the factor for a fault type's weight: UNTRIED_WEIGHT until a trial has drawn the type."""
+        """Return the factor by which to scale the probability of drawing the fault type `kind`.
+
+        It is UNTRIED_WEIGHT if no trial has drawn the type yet, and otherwise the type's novelty weight.
+        """
         return self.compute_novelty_weight(kind) if kind in self._drawn_kinds else UNTRIED_WEIGHT
 
     def compute_workload_weight(self, workload: str, faults: Sequence[str]) -> float:
-        """Return the factor for a workload's weight in a trial with these parts of `--nemesis`.
+        """Return the factor by which to scale the probability of drawing `workload` for a trial.
 
-        It grows with the share of `faults` that no trial has combined with the workload.
+        `faults` has the comma-separated parts of the trial's `--nemesis`. The factor is the workload's
+        novelty weight, raised by a bonus for the share of `faults` that no trial has combined with the
+        workload.
         """
         untried = sum((workload, name) not in self._drawn_pairs for name in faults) / len(faults)
         return self.compute_novelty_weight(workload) * (1 + UNTRIED_PAIR_BONUS * untried)

@@ -167,7 +167,10 @@ class _FaultSampler:
         return self.draw_timing_for_faults([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
 
     def draw_power_cut_on_slow_disk(self) -> TrialFaults | None:
-        """Draw brief power cuts beside slow disks, which widen the window between a write and its fsync."""
+        """Draw brief power cuts together with slow disks.
+
+        A slow disk widens the window between a write and its fsync, in which a power cut loses the write.
+        """
         if not {POWER.name, DISK.name} <= set(self._kinds):
             return None
         target = (
@@ -195,7 +198,10 @@ class _FaultSampler:
         return self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
 
     def draw_held_links(self) -> TrialFaults | None:
-        """Draw holds of a node's messages, often beside an operator's action that makes them outdated."""
+        """Draw network faults that hold back a node's messages, and deliver them late.
+
+        They are often combined with maintenance or a membership change, which makes those messages outdated.
+        """
         if not self._space.can_hold_messages or not self._has_peers:
             return None
         links = self._random.choice(["to-one", "from-one", "one", "leader" if self._has_leader else "pair"])
@@ -205,7 +211,10 @@ class _FaultSampler:
         return self.draw_timing_for_faults(names, _BRIEF + _LONG[:3], _SHORT_QUIET[1:] + _QUIET[1:3])
 
     def draw_syscall_faults(self) -> TrialFaults | None:
-        """Draw holds and kills at the file calls of nodes that run, recover or catch up."""
+        """Draw faults that delay a node's file system call, or kill the node at such a call.
+
+        They target one random phase: normal operation, recovery after a restart, or catching up with peers.
+        """
         if SYSCALL.name not in self._kinds:
             return None
         phase = self._random.choice([RUNNING, RUNNING, RECOVERY, *[CATCH_UP] * 2 * self._has_peers])
@@ -219,7 +228,7 @@ class _FaultSampler:
         return replace(faults, needs_loss_detection=phase == RUNNING)
 
     def draw_syscall_fault_after_operator_action(self) -> TrialFaults | None:
-        """Draw a fault at a file call of a node that has just begun a maintenance operation."""
+        """Draw a fault that hits a node at a file system call, just after the node has begun maintenance."""
         if SYSCALL.name not in self._kinds or not self._maintenance:
             return None
         action = self._experience.draw_underused_choice(dict.fromkeys(self._maintenance, 1.0), self._random)
@@ -313,7 +322,10 @@ class _FaultSampler:
         return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
     def _list_quiet_times(self, kinds: Sequence[FaultKind], duration: float) -> Sequence[float]:
-        """Return the times between two faults that suit the recovery which these faults need."""
+        """Return the pauses between two faults to choose from, for faults of these `kinds` and `duration`.
+
+        The pauses are short only if the faults are brief, and none of them restarts a node.
+        """
         if duration not in _BRIEF:
             return _QUIET
         if not any(map(_needs_restart, kinds)):

@@ -29,7 +29,8 @@ class StartFailureDetector:
         """Record a finished trial, and raise HuntAborted if start-up failures make the hunt pointless.
 
         The hunt stops if its first trial did not start, if the system does not start with the settings of its
-        search space, or if IN_A_ROW_MAX trials in a row did not start. A drawn speed excuses a trial.
+        search space, or if IN_A_ROW_MAX trials in a row did not start. A failed start does not count towards
+        IN_A_ROW_MAX if the hunt drew a higher `--speed` for that trial, because the speed may be the cause.
         """
         entries, why = self._record.entries, _get_start_failure_reason(ended)
         # Otherwise the worker was killed, or a dependency or disk space was missing.

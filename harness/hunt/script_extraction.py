@@ -41,7 +41,11 @@ _HURRY_SECONDS = 0.1
 
 
 def list_symptoms(results: Results) -> list[str]:
-    """Return the names of a run's failures with the likely cause first, and then of its allowed anomalies."""
+    """Return short names for what went wrong in a run.
+
+    The run's failures come first, beginning with the likely cause. They are followed by the anomalies that
+    the system's promise allows.
+    """
     allowed = (one for one in results.verdicts if one.valid == "allowed")
     return [
         *(list_failure_signatures(results) if results.outcome in FAILED else ()),
@@ -50,9 +54,10 @@ def list_symptoms(results: Results) -> list[str]:
 
 
 def find_first_anomaly(history: History, results: Results, symptom: str) -> tuple[float, float] | None:
-    """Return the times between which the first anomaly with `symptom` happened, or None if they are unknown.
+    """Return (earliest, latest) bounds, in seconds, on when the run's first anomaly named `symptom` happened.
 
-    For a lost write, they are those of the write and of the read that missed it.
+    A lost write, for example, was lost after it was last seen, and before the read that missed it. Return
+    None if the time is unknown.
     """
     name = symptom.removesuffix(_ALLOWED)
     verdicts = []
@@ -69,7 +74,10 @@ def find_first_anomaly(history: History, results: Results, symptom: str) -> tupl
 
 
 def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
-    """Return the starts and stops of a run's faults as the steps of a script. `moment` is its `--moment`."""
+    """Convert the starts and stops of the faults in a run's history to the steps of a fault script.
+
+    `moment` is the value of the run's `--moment` option, which names the event that triggered its faults.
+    """
     leaders = sorted(_list_observed_leaders(history), key=lambda seen: seen[0])
     jitter = parse_moment_option(moment)[1] if moment else 0.0
     # A maintenance operation that a kill has cut short has had no effect either, but may be the trigger.

@@ -51,7 +51,11 @@ def build_script_test(scenario: Scenario) -> Test:
 
 
 class ScriptSchedule(msgspec.Struct, frozen=True):
-    """A generator that repeats a script's steps. The value of each start is a label such as "step 2"."""
+    """A generator that emits a fault script's steps as nemesis operations, over and over.
+
+    An operation that starts a fault has a label such as "step 2" as its value. `ScriptedNemesis` uses the
+    label to look up the step.
+    """
 
     steps: tuple[ScriptStep, ...]
     end_ns: int
@@ -99,7 +103,11 @@ def _format_label(position: int) -> str:
 
 
 class ScriptedNemesis:
-    """A wrapper that performs a script's steps: it waits for their moments, and resolves their node names."""
+    """A nemesis that performs the steps of a fault script through another nemesis.
+
+    It waits for the event that triggers a step, such as an election or a log line. It also replaces the
+    script's node names, which are placeholders, by the nodes that they currently stand for.
+    """
 
     def __init__(self, nemesis: Nemesis, steps: Sequence[ScriptStep]) -> None:
         self.fs = nemesis.fs
@@ -147,7 +155,10 @@ class ScriptedNemesis:
         return completion
 
     async def _bind_script_name_to_leader(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
-        """Give the name `step.leader` to the current leader. Return extra fields for the history."""
+        """Make the placeholder node name `step.leader` stand for the node that is the leader now.
+
+        Return extra fields for the fault's completion event, which may be none.
+        """
         assert step.leader is not None
         home = environment.options.restrict_to_datacenter_of(step.leader)
         if step.victims == [step.leader]:

@@ -37,7 +37,10 @@ _TRIAL_MEMORY_BYTES = 1 << 30
 
 
 class _NeedsNormalSpeed(Exception):
-    """Stops `execute_run` from repeating a faster run by itself, because it would draw other faults."""
+    """An exception that aborts `execute_run` when it begins to repeat a sped-up run at normal speed.
+
+    That repetition would have random faults instead of the script's, so `run_script` repeats the run itself.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +53,7 @@ class ScriptRun:
 
     @property
     def failure(self) -> str | None:
-        """The run's summary if it has the script's symptom or did not pass otherwise; else None."""
+        """The run's summary if the run showed the script's symptom or did not pass, and otherwise None."""
         return self.results.summary if self.has_symptom or self.results.outcome not in store.KEPT else None
 
 
@@ -95,7 +98,8 @@ def repeat_script(
 ) -> Iterator[ScriptRun]:
     """Yield runs of the scenario's script, each on a new cluster, until one has the script's symptom.
 
-    A further run starts only if its main phase fits into `seconds`. See `run_script` for the rest.
+    `seconds` is the time budget for all runs: after the first, a run starts only if its main phase fits into
+    the time that is left. A failed set-up also ends the runs. `root` and `command` are as in `run_script`.
     """
     deadline = time.monotonic() + seconds
     while True:

@@ -30,8 +30,12 @@ _TOLERATED_SHARE = 0.25
 
 
 def compute_highest_speed(fault_seconds: float) -> int:
-    """Return the highest speed that suits this machine, and a system with this
-    `System.get_fault_duration_seconds`."""
+    """Return the highest `--speed` factor that a hunt's trials may use.
+
+    `fault_seconds` is the system's `System.get_fault_duration_seconds`. A system whose faults are short gets
+    1, the normal speed. Otherwise the factor is limited by this machine's cores, and by the real time that a
+    fault must still last.
+    """
     if fault_seconds < LONG_FAULT_SECONDS:
         return 1
     affordable = _FACTOR_PER_CORE * capacity.count_usable_cores()
@@ -39,7 +43,10 @@ def compute_highest_speed(fault_seconds: float) -> int:
 
 
 def explain_missing_speed(world: World) -> str | None:
-    """Return why the world's clusters cannot run faster, or None. To find out, this opens one."""
+    """Return the reason why `world` does not support `--speed`, or None if it does.
+
+    To find out, this opens a cluster of one node and tries to speed up its time.
+    """
 
     async def try_accelerating_cluster(directory: Path) -> None:
         cluster = await world.open(("n1",), directory, 0)
@@ -57,9 +64,10 @@ def explain_missing_speed(world: World) -> str | None:
 
 
 def count_slowdowns(entries: Iterable[EntryRecord]) -> int:
-    """Return how often the highest speed has to be halved, judging by a hunt's earlier trials.
+    """Return how many times to halve the highest `--speed`, given a hunt's earlier trials `entries`.
 
-    A faster trial without a verdict is wasted. Beyond a tolerated share, every two halve the speed.
+    A sped-up trial that neither passed nor failed is wasted. A share of `_TOLERATED_SHARE` of the sped-up
+    trials may be wasted. Beyond that share, every two wasted trials halve the speed once.
     """
     excess = 0.0
     for entry in entries:
@@ -70,7 +78,11 @@ def count_slowdowns(entries: Iterable[EntryRecord]) -> int:
 
 
 def draw_speed(highest: int, slowdowns: int, rate: float, random: Random) -> int:
-    """Draw the speed of a trial with `rate` operations per second."""
+    """Draw the `--speed` factor of a trial with `rate` operations per second.
+
+    Half of the draws give 1, the normal speed. The others give `highest`, halved `slowdowns` times, and
+    capped so that the trial sends at most `_REAL_RATE_MAX` operations per real second.
+    """
     if random.random() >= _CHANCE:
         return 1
     return max(1, min(highest >> slowdowns, int(_REAL_RATE_MAX / rate)))

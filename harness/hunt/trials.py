@@ -129,7 +129,10 @@ def _has_unsupported_power_cuts(entry: EntryRecord, promise: Promise | None) -> 
 def _draw_workload(
     space: TrialSpace, faults: TrialFaults, experience: TrialStatistics, random: Random
 ) -> str:
-    """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
+    """Draw the workload for a trial with these `faults`.
+
+    A workload with a long time limit is drawn less often, so that it gets only its share of the hunt's time.
+    """
     suitable = [
         name for name in space.workloads if name in _LOSS_DETECTORS or not faults.needs_loss_detection
     ]
@@ -176,7 +179,11 @@ def _draw_timing_options(
 def _draw_speed_option(
     space: TrialSpace, words: Sequence[str], settings: Settings, experience: TrialStatistics, seed: int
 ) -> list[str]:
-    """Return the `--speed` option of the trial that `words` describe, or nothing for normal speed."""
+    """Draw a random speed for a trial, and return it as `["--speed=N"]`, or as `[]` for normal speed.
+
+    `words` has the trial's other command-line options, whose request rate limits the speed. The hunt's first
+    two trials, whose `settings` are "none" and "all", always run at normal speed.
+    """
     if space.highest_speed == 1 or settings != "some":  # the first two trials show whether the system starts
         return []
     rate = get_option_value(parse_options([*words, *space.fixed]), "rate") or Workload.rate

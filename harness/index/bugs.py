@@ -165,10 +165,10 @@ def _compute_probability_bug_stays_hidden(seen: int, tried: int, quiet: int) -> 
 
 
 def _count_passes_needed_to_confirm_fix(seen: int, tried: int, quiet: int) -> int | None:
-    """Return how many consecutive passing runs are needed for a bug to count as fixed.
+    """Return after how many consecutive passing runs a bug counted as fixed, or None if it does not yet.
 
-    The bug showed in `seen` of `tried` runs, and the following `quiet` runs passed. Return None if more than
-    `quiet` passing runs are needed.
+    The bug showed in `seen` of `tried` runs, and the following `quiet` runs passed. The result is at most
+    `quiet`.
     """
     if _compute_probability_bug_stays_hidden(seen, tried, quiet) >= CHANCE:
         return None

@@ -124,8 +124,8 @@ def _describe_series(series: tuple[str, ...]) -> str:
 def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
     """Yield a line of text for each kind of failure whose frequency differs between the runs `old` and `new`.
 
-    `both` has the test configurations that occur in both sets. A frequency counts only those of them in which
-    the failure occurred at least once.
+    `both` has the test configurations that occur in both sets. A failure's frequency is computed only over
+    the configurations in which that failure occurred at least once.
     """
     shown = dict.fromkeys(
         symptom

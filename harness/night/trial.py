@@ -42,7 +42,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
 
 
 def delete_run_files_except_records(directory: Path) -> None:
-    """Delete the history, logs and data of a run."""
+    """Delete everything in a run's directory, except test.json and verdicts.json, which the index needs."""
     for path in directory.iterdir():
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path, ignore_errors=True)

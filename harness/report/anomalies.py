@@ -113,7 +113,10 @@ def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
 
 
 def reword_summary(summary: str) -> str:
-    """Return a checker's summary as the report shows it, which does not call a compare-and-set a read."""
+    """Return a checker's summary, reworded for the report.
+
+    Where the summary calls a compare-and-set a stale read, the result says "Stale compare-and-set".
+    """
     return _STALE_UPDATE.sub("Stale compare-and-set", summary)
 
 

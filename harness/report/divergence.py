@@ -45,7 +45,11 @@ def parse_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
 def find_first_divergence(
     history: History, differences: Mapping[str, Mapping[str, Any]]
 ) -> Divergence | None:
-    """Return the difference whose write is the oldest. `differences` is {key: {node: [value, version]}}."""
+    """Return the key on which the replicas diverged first, as a `Divergence`, or None if no key differs.
+
+    `differences` is {key: {node: [value, version]}}. A key is dated by the latest write whose value one of
+    the replicas holds. Keys for which that write is unknown count as the last.
+    """
     writes = _index_writes(history)
     found = [_analyse_difference(key, copies, writes) for key, copies in differences.items()]
     return min(found, key=lambda one: one.write[0].index if one.write else len(history), default=None)
@@ -55,7 +59,10 @@ _Writes = Mapping[tuple[str, str], Sequence[tuple[Op, Op | None]]]
 
 
 def _index_writes(history: History) -> _Writes:
-    """Return the updates that did not fail, by the last part of the stored key and by the value."""
+    """Map each (key, value as text) to the (invocation, completion) pairs of the operations that wrote it.
+
+    Failed operations are left out. Each key is cut to the part after its last "/".
+    """
     writes = defaultdict(list)
     for begun, ended in history.pairs():
         if begun.f not in _UPDATES or (ended is not None and ended.type == "fail"):

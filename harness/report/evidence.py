@@ -218,12 +218,14 @@ def _format_bar_label(history: History, place: int, evidence: Evidence, culprit:
 
 
 def _find_anomalous_operation(evidence: Evidence, named: list[int], history: History) -> int | None:
-    """Return the index of the operation to highlight as the anomaly, or None.
+    """Return the index of the operation to highlight as the anomaly, or None. `named` lists the candidates.
 
-    `named` lists the candidates. If the evidence accuses an operation (`evidence.accused`), that one is
-    chosen. Otherwise the choice is the first one whose description, from `evidence.details["operations"]`,
-    appears in `evidence.summary`. Without descriptions, it is the successful operation that ends the
-    evidence, as in the explanation. A cycle has a diagram of its own, and no single wrong operation.
+    The first of these rules that applies decides:
+    - If the evidence accuses an operation (`evidence.accused`), choose that one.
+    - If `evidence.details["operations"]` describes each candidate, choose the one that `evidence.summary`
+      mentions first.
+    - Otherwise choose the candidate that ended last, provided that it succeeded and is not the only one.
+      Choose none for a dependency cycle, which has a diagram of its own and no single wrong operation.
     """
     invoke, complete = history.operations.invoke, history.operations.complete
     if evidence.accused is not None:

@@ -36,7 +36,10 @@ _CLIENT_ACTIONS = ("compact",)
 
 @dataclass(frozen=True, slots=True)
 class AffectedGroup:
-    """The affected operations that one node completed in one role, under the same faults."""
+    """A group of the operations that a failure affected, such as lost writes.
+
+    One node completed all of them, while it had the same role and was under the same faults.
+    """
 
     node: str
     role: str
@@ -49,7 +52,7 @@ class AffectedGroup:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A failure in its context."""
+    """An account of one failure: what happened, and the nodes' roles and faults at that time."""
 
     finding: Finding
     title: str
@@ -145,7 +148,10 @@ class _FindingExplainer:
             yield f"At that time, {finding.nodes[0]} was {role}."
 
     def _select_faults(self, finding: Finding) -> list[FaultSpan]:
-        """Return the faults on the finding's nodes that were active at its time, or else the last one."""
+        """Return the faults that were active on the finding's nodes at the time of the finding.
+
+        If none was active, return only the fault on those nodes that had ended most recently, if any.
+        """
         return _select_active_or_last_spans(
             [one for one in self._faults if _affects_nodes_of_finding(one, finding)], finding.at
         )
@@ -178,7 +184,11 @@ class _FindingExplainer:
             yield f"No fault had touched {where} by {format_seconds(at)}."
 
     def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
-        """Return the faults that began after the finding's time, and overlap the window of its damage."""
+        """Return the faults that may have caused damage which showed only later, such as a lost write.
+
+        They began after `finding.at`, and overlap `finding.window`, the period in which the damage happened.
+        For lost data, faults on any node count. Otherwise only those on the finding's nodes do.
+        """
         if finding.window is None:
             return []
         begin, end = finding.window
@@ -264,7 +274,10 @@ def _affects_nodes_of_finding(span: FaultSpan, finding: Finding) -> bool:
 
 
 def _select_active_or_last_spans(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:
-    """Return the spans that are active at the time `at`, the newest first, or else the last that ended."""
+    """Return the spans that are active at the time `at`, the newest first.
+
+    If none is active, return a list with the span that ended most recently before `at`, or an empty list.
+    """
     active = [one for one in reversed(spans) if one.is_active(at)]
     return active or sorted((one for one in spans if one.end < at), key=lambda one: one.end)[-1:]
 

@@ -48,11 +48,11 @@ class FaultSpan:
     """For a fault at a system call, a sentence that says what it did to the call, and when."""
 
     def is_active(self, at: float) -> bool:
-        """Return whether it may have been in effect at the time `at`."""
+        """Return whether the fault may have been in effect at the time `at`, counting from its request."""
         return self.requested <= at <= self.end
 
     def measure_distance(self, at: float) -> float:
-        """Return the seconds between the time `at` and the span, or 0 if it was active then."""
+        """Return how many seconds the time `at` lies before or after this span, or 0 if it is within it."""
         return max(self.requested - at, at - self.end, 0.0)
 
 
@@ -118,13 +118,16 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
 
 
 def _list_named_nodes(value: Any, *fields: str) -> list[str]:
-    """Return the nodes in the first of the value's `fields` that has any."""
+    """Return the node names in `value[field]`, for the first of `fields` that is present and not empty."""
     named = [value.get(field) for field in fields] if isinstance(value, Mapping) else []
     return [*map(str, next((one for one in named if one and isinstance(one, list | dict)), ()))]
 
 
 def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str]]:
-    """Return (seconds after the start, node) for each system call at which the fault fired."""
+    """Return (seconds since the fault began, node) for each node that a system call fault hit, in time order.
+
+    `value` is the fault's value in the history.
+    """
     fired = value.get("fired")
     return sorted(
         (call["after"], node)

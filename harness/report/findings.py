@@ -45,8 +45,12 @@ class Finding:
 
 
 def locate_failures(history: History, results: Results, steps: Sequence[ProtocolEvent]) -> list[Finding]:
-    """Return the first instance of the most serious failure, preceded by the run's first failure if that is
-    another one. The list is empty if the run did not fail, or if no failure has a time."""
+    """Find when and where a run failed, and return at most two findings in order of time.
+
+    The last finding is the earliest instance of the run's most serious failure. If a less serious failure
+    happened even earlier, the run's earliest failure comes before it in the list. The list is empty if the
+    run did not fail, or if no failure has a time.
+    """
     if results.outcome not in _EXPLAINED or not len(history):
         return []
     operations = _OperationIndex(history)
@@ -73,7 +77,10 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
 
 
 def order_evidence(results: Results, findings: Sequence[Finding]) -> list[tuple[Verdict, Evidence]]:
-    """Return all evidence: that of the `findings`, the most serious first, and then the rest by its rank."""
+    """Return all (verdict, evidence) pairs of `results`, in the order in which the report shows them.
+
+    The evidence of the `findings` comes first, and then the rest. Both parts begin with the most serious.
+    """
     leading = [one.evidence for one in reversed(findings)] + [one.evidence for one in rank_anomalies(results)]
     ranks = {id(one): rank for rank, one in reversed(list(enumerate(leading)))}
     found = [(verdict, one) for verdict in results.verdicts for one in verdict.evidence]
@@ -87,7 +94,10 @@ class _OperationIndex:
         self.history = history
 
     def list_events(self, indices: object) -> list[Op]:
-        """Return the client events with these indices in order, ignoring all that is not such an index."""
+        """Return the client events at `indices`, which is one event index or a list, in the history's order.
+
+        Items that are not the index of a client event are ignored.
+        """
         listed = indices if isinstance(indices, list) else [indices]
         valid = sorted({one for one in listed if type(one) is int and 0 <= one < len(self.history)})
         return [op for one in valid if not isinstance((op := self.history.ops[one]).process, str)]
@@ -153,7 +163,11 @@ def _locate_loss(
     missed: Op,
     affected: tuple[Op, ...],
 ) -> Finding:
-    """Locate a loss at the acknowledgement of `write`. `seen` has the last read that showed it, if any."""
+    """Return the `Finding` for a lost write. Its time and node are those of the acknowledgement `write`.
+
+    `missed` is the read from which the written value was missing. `seen` holds the last read that still
+    returned the value, or is empty if no read did.
+    """
     at = write.time / 1e9
     verb = "showed" if write.f == "read" else "acknowledged"
     text = f"At {format_seconds(at)}, {write.node or 'the system'} {verb} {operations.describe(write)}. "
@@ -202,7 +216,10 @@ def _locate_divergence(
 
 
 def _locate_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
-    """Locate a crash, or a broken invariant, which stops a simulated run at the time `end`."""
+    """Yield a `Finding` if `problem` is a node's crash or a broken invariant, and nothing for other problems.
+
+    A broken invariant stops a simulated run, so its time is `end`, the time at which the run ended.
+    """
     if problem.kind == "crash" and problem.at is not None:
         node = problem.message.partition(" ")[0]
         text = f"At {format_seconds(problem.at)}, {node} exited by itself."

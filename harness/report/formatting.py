@@ -62,7 +62,11 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
 
 
 def _choose_summary(results: Results) -> str:
-    """Return the run's summary, unless it is that of another verdict than the headline's."""
+    """Return the summary to show with the report's headline, which names the most serious anomaly.
+
+    This is normally `results.summary`. If that describes another invalid verdict, return the summary of the
+    verdict with the most serious anomaly instead, so that the two texts agree.
+    """
     ranked = [one.verdict for one in rank_anomalies(results) if one.headline and results.outcome == "invalid"]
     summaries = [f"{one.checker}: {one.summary}" for one in ranked]
     return summaries[0] if results.summary in summaries else results.summary
@@ -129,7 +133,10 @@ def format_value(value: Any, limit: int = 48) -> str:
 
 
 def list_verdict_details(verdict: Verdict) -> list[tuple[str, str]]:
-    """Return the (name, text) pairs of a checker's card. The faults have a table of their own."""
+    """Return a verdict's details as (name, text) pairs, for the checker's section of the report.
+
+    The detail "faults" is left out, because the report shows it in a table of its own.
+    """
     named = {_SETTINGS.get((verdict.checker, name), name): one for name, one in verdict.details.items()}
     named.pop("faults", None)
     return flatten_details(named) if named else []

@@ -32,7 +32,10 @@ _SLACK_SECONDS = 0.1
 
 
 class ClockPeriod(NamedTuple):
-    """A period in which a node's wall clock was `offset` ahead at first, and gained `drift` each second."""
+    """A period of a run in which a node's wall clock had one skew.
+
+    At the time `begin`, the clock was `offset` seconds ahead. It then gained `drift` seconds per second.
+    """
 
     begin: float
     end: float
@@ -46,7 +49,10 @@ class LineTime(NamedTuple):
 
 
 def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockPeriod]:
-    """Yield the periods in which the node's wall clock was wrong. A strobe has one per offset."""
+    """Yield the periods in which a clock fault made the node's wall clock wrong.
+
+    A strobe fault, which flips the clock between two offsets, yields its period once for each offset.
+    """
     for fault in faults:
         clocks = fault.value.get("clocks") if isinstance(fault.value, Mapping) else None
         if isinstance(clocks, Mapping) and isinstance(clock := clocks.get(node), Mapping):
@@ -56,7 +62,11 @@ def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockPer
 
 
 class LogClock:
-    """Places one node's log lines in a run that began at `began` and lasted `seconds`."""
+    """A converter from the timestamps in one node's log to seconds since the run began.
+
+    The run began at the wall-clock time `began`, and lasted `seconds`. The converter corrects for the node's
+    clock faults, which `skewed` lists.
+    """
 
     def __init__(self, began: datetime | None, seconds: float, skewed: Sequence[ClockPeriod] = ()) -> None:
         self._began = began
@@ -83,7 +93,10 @@ class LogClock:
         return None
 
     def _list_candidate_run_seconds(self, match: re.Match[str]) -> Iterator[float]:
-        """Yield the timestamp in seconds since the run began. Without a zone, try the run's zone and UTC."""
+        """Yield the possible meanings of the matched timestamp, in seconds since the run began.
+
+        A timestamp with a time zone has one. One without has two: in the run's time zone, and in UTC.
+        """
         if self._began is not None and (moment := _parse_stamp(match)):
             for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:
                 yield (moment.replace(tzinfo=zone) - self._began).total_seconds()

@@ -58,9 +58,10 @@ class Run:
     def start_time(self) -> datetime | None:
         """The wall-clock time at which the history began. It is used to align the logs with the history.
 
-        It is computed as the history file's modification time minus the history's duration. If the result is
-        implausible, for example because the file was copied, the start time in test.json is used instead.
-        That time is too early by the length of the set-up. A run at a higher speed records the time itself.
+        A run with `--speed` stores this time in test.json. For other runs, it is computed as the history
+        file's modification time minus the history's duration. If the result is implausible, for example
+        because the file was copied, the run's start time in test.json is used instead. That time is too early
+        by the length of the set-up.
         """
         try:
             if self.test is not None and self.test.cluster_started is not None:

@@ -11,7 +11,10 @@ from splitbrain.harness.report.run_files import Run
 
 
 def read_logs(run: Run, focus: float | None) -> list[logs.Log]:
-    """Read each node's log. Of a long one, keep also the lines around the time `focus`."""
+    """Read each node's log for the report.
+
+    A long log is cut to its head, its tail, and the lines around `focus`, in seconds since the run began.
+    """
     history = run.history
     seconds = float(history.time[-1]) / 1e9 if history is not None and len(history) else 0.0
     faults = list_injected_faults(history) if history is not None else []
@@ -29,9 +32,10 @@ def read_logs(run: Run, focus: float | None) -> list[logs.Log]:
 
 
 def _find_virtual_start_time(run: Run, found: list[logs.Log]) -> datetime | None:
-    """Return the time that the nodes' clocks showed when a simulated run began, or None.
+    """Return the time that the nodes' clocks showed when a simulated run began, or None if it is unknown.
 
-    The store does not record it. But the trace and the logs both have the nodes' first changes of role.
+    The store does not record this time, so it is derived from an election that appears both in the protocol
+    trace, in seconds since the run began, and in the logs `found`, with a timestamp.
     """
     traced: dict[tuple[str, str, int], float] = {}
     for step in run.steps:

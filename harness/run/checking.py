@@ -131,7 +131,11 @@ def _drop_later_crashes(
 def _filter_speed_problem(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> Sequence[Problem | ProblemRecord]:
-    """Return the problems, without that of a higher speed unless the run fails after a missed time bound."""
+    """Return the problems, without the "speed" problem unless it may explain why the run did not pass.
+
+    Every run with `--speed` above 1 has that problem. It is kept only if the run missed a time bound, and
+    would not pass even without it.
+    """
     speed = [problem for problem in problems if problem.kind == "speed"][:1]
     others = [problem for problem in problems if problem.kind != "speed"]
     is_late = any(problem.kind in _TIMED for problem in others) or any(map(_can_slowness_explain, verdicts))
@@ -141,7 +145,10 @@ def _filter_speed_problem(
 
 
 def _can_slowness_explain(verdict: Verdict) -> bool:
-    """Return whether a slow machine can explain the verdict: a late result, or nodes that did not serve."""
+    """Return whether a slow machine could have caused the verdict.
+
+    It could if the verdict reports a missed time bound, or nodes that did not serve requests.
+    """
     if verdict.valid == "unknown":
         kinds = {evidence.kind for evidence in verdict.evidence}
         return verdict.outcome == "liveness" or "majority-unserved" in kinds
@@ -157,7 +164,11 @@ def _list_problem_kinds_that_void_verdict(verdict: Verdict) -> Sequence[str]:
 
 
 def needs_normal_speed(results: Results) -> bool:
-    """Return whether a run at a higher speed has no verdict, because it has missed a time bound."""
+    """Return whether the run must be repeated at normal speed to get a verdict.
+
+    That is so if it ran with `--speed` above 1, missed a time bound, and showed no definite failure. The
+    missed bound proves nothing, because the machine seems slower to a sped-up cluster.
+    """
     kinds = {problem.kind for problem in results.problems}
     return "speed" in kinds and results.outcome not in store.FAILED
 
@@ -205,7 +216,11 @@ def decide_outcome(
 
 
 def _find_times_from_which_nodes_may_exit(verdicts: Sequence[Verdict], safety_only: bool) -> dict[str, float]:
-    """Map nodes to the time from which they may exit. The result is empty if the system has to recover."""
+    """Map each node to the time, in seconds, from which its exit does not count as a crash.
+
+    An exit is excused after a fault that the system need not survive. The key `ANY_NODE` stands for all
+    nodes. The result is empty if the system has to recover from all of the run's faults.
+    """
     times: dict[str, float] = {}
     if safety_only:
         # A scenario or a custom nemesis may set `safety_only` without a fault that is known to need it.
@@ -227,7 +242,10 @@ def _is_excused(problem: Problem | ProblemRecord, excused_from: Mapping[str, flo
 
 
 def _rank_violation(verdict: Verdict) -> int:
-    """Return a sort key that puts the most serious violation first, and keeps other verdicts in order."""
+    """Return a key that sorts invalid verdicts by their worst anomaly, the most serious first.
+
+    All other verdicts get the key 0.
+    """
     return name_anomalies(verdict)[0].rank if verdict.valid == "invalid" else 0
 
 

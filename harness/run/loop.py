@@ -292,7 +292,10 @@ class _RunState:
                 store.record_system_version(self.directory, version)
 
     def _record_cluster_start_time(self, speed: ClusterTimeScale) -> None:
-        """Add the cluster's wall clock to the run's record, if it differs from the machine's."""
+        """In a run with `--speed`, store the cluster's wall-clock time in test.json as its start time.
+
+        Such a cluster's clock runs ahead of the machine's, and the report needs it to align the logs.
+        """
         if speed.factor != 1:
             with suppress(StoreError):  # writing the history reports a full disk
                 store.record_cluster_start_time(self.directory, speed.to_cluster_ns(time.time_ns()))

@@ -38,7 +38,11 @@ async def accelerate_cluster(cluster: Cluster, factor: int) -> ClusterTimeScale:
 
 
 def list_speed_problems(factor: int) -> list[Problem]:
-    """Return the problems that every run at this speed has: none at normal speed, and else one."""
+    """Return the problems that a run with `--speed=factor` has from the start.
+
+    At normal speed (1), the list is empty. Otherwise it has one "speed" problem, which says that a missed
+    time bound proves nothing. `harness.run.checking` drops that problem if the run misses no bound.
+    """
     message = (
         f"A time bound was missed at --speed={factor}, where work seems {factor} times slower. "
         "Only a run at normal speed can confirm that"

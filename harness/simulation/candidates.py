@@ -50,9 +50,11 @@ def get_script(scenario: Scenario) -> FaultScript:
 def list_first_candidates(
     base: Scenario, recorded: Sequence[RecordedStep], anomaly: tuple[float, float] | None
 ) -> list[Scenario]:
-    """Return scripts made of a failed run's faults, beginning with those just before its first anomaly.
+    """Return the fault scripts that the search tries first, each built from some of a failed run's faults.
 
-    `base` has the run's settings and an empty script. `anomaly` is the result of `find_first_anomaly`.
+    Scripts with the faults just before the run's first anomaly come first. `recorded` has the run's fault
+    steps, and `base` has its settings and an empty script. `anomaly` has the earliest and the latest time at
+    which the anomaly may have happened, if they are known.
     """
     steps = [one.step for one in recorded]
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
@@ -98,7 +100,10 @@ def list_first_candidates(
 
 
 def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
-    """Return the scripts that differ from `best` in one way, grouped by the name of that way."""
+    """Return variants of the script `best`, each with one kind of change, such as fewer faults.
+
+    The variants are grouped by the name of the function that generated them.
+    """
     ways = (
         *(
             _iter_variants_with_fewer_faults,
@@ -119,14 +124,18 @@ def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
 
 
 def compute_round_seconds(steps: Sequence[ScriptStep]) -> float:
-    """Return the time that the steps wait in one round, without their waits for moments."""
+    """Return the seconds that one pass through `steps` takes, counting only their fixed delays.
+
+    Waits for a triggering event, such as an election or a log line, are not included.
+    """
     return sum(step.after + step.delay for step in steps)
 
 
 def select_steps_of_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
-    """Return the starts at the positions `kept`, with their stops.
+    """Return the steps that start and stop the chosen faults of a script.
 
-    The faults keep their lengths and their overlaps. The time in which only other faults lasted is removed.
+    `kept` has the indices, in `steps`, of the steps that start those faults. The faults keep their lengths
+    and their overlaps. Periods in which none of them is active are cut to the delay of the next chosen start.
     """
     result: list[ScriptStep] = []
     active: set[str] = set()
@@ -142,14 +151,21 @@ def select_steps_of_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -
 
 
 def _choose_time_limit(steps: Sequence[ScriptStep], speed: int) -> float:
-    """Return a time limit for 2.5 passes through `steps`, but short enough for two runs in one replay."""
+    """Return the time limit, in seconds, for a trial of a script with these `steps`.
+
+    It allows 2.5 passes through the steps, and is at least TRIAL_SECONDS. It is capped so that two runs at
+    this `speed` fit into the minute for which `splitbrain replay` repeats a script.
+    """
     return max(
         TRIAL_SECONDS, min(float(math.ceil(2.5 * compute_round_seconds(steps))), 2 * TRIAL_SECONDS * speed)
     )
 
 
 def _copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
-    """Return the scenario with these steps, and with time for at least one round of them."""
+    """Return a copy of the scenario whose script has these steps.
+
+    The time limit is raised if it is too short for one pass through them.
+    """
     script = FaultScript(get_script(scenario).symptom, list(steps))
     seconds = max(scenario.time_limit, math.ceil(compute_round_seconds(steps) + 1))
     return replace(scenario, script=script, time_limit=float(seconds))
@@ -169,7 +185,12 @@ def _deduplicate(scenarios: Sequence[Scenario]) -> list[Scenario]:
 
 
 def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script with no fault, with three consecutive ones, without a kind, or without a part."""
+    """Yield variants of the script `best` that keep only some of its faults, those with the fewest first.
+
+    A variant has no faults, has three consecutive faults, lacks all faults of one type, or lacks a
+    consecutive half, quarter and so on of the faults. Each is yielded first with a time limit that suits its
+    steps, and later again with the time limit of `best`.
+    """
     steps = get_script(best).steps
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
     choices = [
@@ -193,7 +214,10 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
 
 
 def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script on three nodes, and on one. The nodes that its faults hit least often are removed."""
+    """Yield variants of the script `best` for a smaller cluster: one with three nodes, and one with one node.
+
+    The nodes that the faults hit least often are the ones removed.
+    """
     steps = get_script(best).steps
     names = generate_node_names(best.nodes)
     for count in (3, 1) if best.datacenters == 1 else ():
@@ -270,7 +294,10 @@ def _iter_variants_with_more_load(best: Scenario) -> Iterator[Scenario]:
 
 
 def _iter_variants_with_shorter_waits(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script with more rounds in the same time: all waits shorter, and then the longest ones."""
+    """Yield variants of the script `best` with shorter waits between steps, so that it repeats more often.
+
+    The first variant cuts all long waits to a third. Up to two more each cut just one of the longest waits.
+    """
     steps = get_script(best).steps
     long = [position for position, step in enumerate(steps) if step.after > _REST_SECONDS_MIN]
     for shortened in (long, *([one] for one in sorted(long, key=lambda one: -steps[one].after)[:2])):
@@ -284,14 +311,21 @@ def _iter_variants_with_shorter_waits(best: Scenario) -> Iterator[Scenario]:
 
 
 def _iter_variants_aimed_at_leader(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script with one fault aimed at the leader, which it may have hit by luck."""
+    """Yield variants of the script `best` in which one single-node fault targets the current leader.
+
+    In the failed run, that fault may have hit the leader by luck.
+    """
     for position, step in enumerate(get_script(best).steps):
         if len(step.victims) == 1 and step.logger is None and best.nodes > 1:
             yield _copy_with_step_changed(best, position, leader=step.victims[0])
 
 
 def _iter_variants_with_narrower_delays(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script with each half of a random delay, or with a random delay in place of a fixed one."""
+    """Yield variants of the script `best` that change one step's delay after its triggering event.
+
+    A random delay gives two variants, which draw from the lower and from the upper half of its range. A fixed
+    delay gives one, in which the delay is random.
+    """
     for position, step in enumerate(get_script(best).steps):
         if step.jitter > _JITTER_SECONDS_MIN:
             half = round_seconds(step.jitter / 2)
@@ -302,9 +336,10 @@ def _iter_variants_with_narrower_delays(best: Scenario) -> Iterator[Scenario]:
 
 
 def _iter_variants_with_kill_at_syscall(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script with one kill that waits for the node's next write or sync, and holds that first.
+    """Yield variants of the script `best` in which one kill strikes during a write or a sync system call.
 
-    A lucky kill may have hit between such a call and its end. The hold makes that window wide.
+    The new fault waits for the node's next such call, stalls it briefly, and then kills the node. The
+    original kill may have hit during such a call by luck, and the stall makes that window wide.
     """
     steps = get_script(best).steps
     kills = [position for position, step in enumerate(steps) if parse_fault_name(step.f) == KILL.name]
@@ -336,7 +371,11 @@ def _iter_variants_with_kill_at_syscall(best: Scenario) -> Iterator[Scenario]:
 
 
 def _iter_variants_with_longer_trial_or_rest(best: Scenario) -> Iterator[Scenario]:
-    """Yield the script with a longer trial, and with a longer rest in which the cluster can recover."""
+    """Yield up to two variants of the script `best` that give the cluster more time.
+
+    One has a longer time limit. The other has a longer pause between two passes through the steps, in which
+    the cluster can recover.
+    """
     steps = get_script(best).steps
     yield replace(
         best, time_limit=max(best.time_limit, min(2 * best.time_limit, _TRIAL_SECONDS_MAX * best.speed))

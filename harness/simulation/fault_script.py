@@ -48,7 +48,11 @@ class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def victims(self) -> list[str]:
-        """The names of the nodes that the step hits. Of a partition, it is the smallest side."""
+        """The names of the nodes that the step's fault hits.
+
+        For a partition, they are the nodes of its smallest side. For a fault on links, they are the nodes
+        that all those links have in common.
+        """
         if not isinstance(self.value, Mapping):
             return []
         if cut := parse_links(self.value, "cut"):
@@ -59,7 +63,10 @@ class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FaultScript(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The faults of a scenario whose operations are generated. They repeat until its time limit."""
+    """A sequence of faults that repeats until the scenario's time limit.
+
+    A scenario with such a script has no recorded client operations: its workload generates them.
+    """
 
     symptom: str
     """The name of the failure that the script causes, as a hunt prints it."""
@@ -96,7 +103,7 @@ def list_partition_sides(cut: Collection[tuple[str, str]]) -> list[list[str]]:
 
 
 def rename_nodes(value: Any, names: Mapping[str, str]) -> Any:
-    """Return a copy of a fault's value in which each key of `names` is replaced, wherever it occurs."""
+    """Return a copy of a fault's value with its nodes renamed. `names` maps old names to new ones."""
     if isinstance(value, str):
         return names.get(value, value)
     if isinstance(value, Mapping):
@@ -105,7 +112,10 @@ def rename_nodes(value: Any, names: Mapping[str, str]) -> Any:
 
 
 def find_invalid_roles(step: ScriptStep, nodes: Collection[str]) -> Iterator[str]:
-    """Yield a message for each role or moment of the step that has no meaning."""
+    """Yield an error message for each invalid field, or invalid combination of fields, of a script's step.
+
+    Examples are a `leader` that is not in `nodes`, an unknown `moment`, and a `delay` without a `moment`.
+    """
     for name in (step.leader, step.logger):
         if name is not None and name not in nodes:
             yield f"there is no node {name}"

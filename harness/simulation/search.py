@@ -97,13 +97,17 @@ class CandidateScript:
 
     @property
     def scenario_with_trial_counts(self) -> Scenario:
-        """The scenario, with the counts of its trials."""
+        """A copy of the scenario whose script records how many trials ran, and how many of them failed."""
         script = msgspec.structs.replace(get_script(self.scenario), runs=self.runs, failures=self.failures)
         return msgspec.structs.replace(self.scenario, script=script)
 
 
 def compute_cost(scenario: Scenario) -> float:
-    """Return the logarithm of the factor by which a script's yield is worth less, because of its size."""
+    """Return the penalty for a script's size, which the search subtracts from the script's score.
+
+    The penalty grows with the faults, the nodes, the time limit and the request rate. Like the score, it is
+    on a logarithmic scale (see rule 2 of this module).
+    """
     faults = get_script(scenario).faults
     return (
         0.1 * len(faults)
@@ -141,7 +145,7 @@ class ScriptSearch:
         return scenario.real_seconds + self._overhead
 
     def is_reliable(self) -> bool:
-        """Return whether nine of ten replays of the best script are expected to fail."""
+        """Return whether a replay of the best script is at least 90% likely to reproduce the failure."""
         return self.best is not None and self._estimate_failures_per_replay(self.best) >= math.log(10)
 
     def choose_next_script(
@@ -195,7 +199,10 @@ class ScriptSearch:
         return self._candidates.setdefault(key, CandidateScript(scenario, compute_cost(scenario), family))
 
     def _list_undecided_candidates(self) -> list[CandidateScript]:
-        """Return the candidates whose tests are undecided, the most promising first."""
+        """Return the candidates that need more trials before they can be rejected, the most promising first.
+
+        If all are rejected and the search is not over, this begins a new turn with a more patient test.
+        """
         failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
         rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
         needed = {one: p for one in rivals if (p := self._compute_needed_probability(one)) is not None}
@@ -214,13 +221,21 @@ class ScriptSearch:
         return sorted((one for one in undecided if one.running < 3), key=compute_sort_key)
 
     def _is_undecided(self, candidate: CandidateScript, needed: float) -> bool:
-        """Test the hypothesis that the candidate fails with probability `needed`, against a third of that."""
+        """Return whether the candidate needs more trials in this turn before it can be rejected.
+
+        `needed` is the failure probability with which it would become the best script. A sequential
+        probability ratio test compares that probability with a third of it. A candidate that has used up its
+        runs for this turn is rejected too.
+        """
         passes = candidate.runs - candidate.failures
         log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
         return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
 
     def _compute_needed_probability(self, candidate: CandidateScript) -> float | None:
-        """Return how often the candidate must fail to become the best, or None if it never can."""
+        """Return the failure probability per trial that the candidate needs to beat the best script.
+
+        Return None if that is out of reach.
+        """
         if self.best is None:
             return _PROBABILITY_MIN
         needed_yield = math.exp(self._compute_score(self.best) + candidate.cost)

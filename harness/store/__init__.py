@@ -217,7 +217,10 @@ def record_system_version(directory: Path, version: str) -> None:
 
 
 def record_cluster_start_time(directory: Path, time_ns: int) -> None:
-    """Add the cluster's time at the start of the history to test.json, if that exists. Raises StoreError."""
+    """Store in the run's test.json what the cluster's wall clock showed when the history began.
+
+    Do nothing if that file does not exist. Raises StoreError.
+    """
     try:
         record = read_test(directory)
     except FileNotFoundError:

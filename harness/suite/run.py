@@ -183,7 +183,7 @@ def _read_promise_text(directory: Path) -> str | None:
 
 
 def _format_speed(directory: Path) -> list[str]:
-    """Return a line that states the run's speed, unless that is the normal one."""
+    """Return a list with one line that states the run's `--speed`, or [] if it ran at normal speed."""
     from splitbrain.harness import store
 
     with suppress(store.StoreError, FileNotFoundError):
