@@ -52,8 +52,8 @@ class Counter:
     `initial` is the initial value of all counters, or a map from key to initial value. If `stale_reads` is
     true, a read may miss any addition.
 
-    `converges` is the number of seconds that replicas get to catch up. If it is set, reads are checked only
-    from that long after the history's last addition, whichever counter it went to.
+    `converges` is the number of seconds that replicas get to catch up. If it is set, the checker finds the
+    last addition to any counter in the history, and ignores all reads until `converges` seconds after it.
     """
 
     initial: Any = None

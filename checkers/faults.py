@@ -390,7 +390,7 @@ def _is_fully_connected(group: frozenset[str], condition: ClusterCondition) -> b
 
 @dataclass(frozen=True, slots=True)
 class _OperationCounts:
-    """The number of client operations in a time interval."""
+    """The numbers of client operations that began, and that succeeded, in a time interval."""
 
     begun: int
     ok: int

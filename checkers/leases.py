@@ -223,8 +223,8 @@ def _check_overdue_expiry(
 ) -> Iterator[Anomaly]:
     """Yield an anomaly for the first read that shows a key of the lease after it should have expired.
 
-    The deadline is the TTL plus `grace_ns` after the lease's last grant or renewal, or after the last heal
-    (at the time `healed`) if that is later.
+    The lease's TTL is counted from the latest of its grant, its renewals and `healed`, the time of the last
+    heal. Its keys must be gone `grace_ns` after that TTL has run out.
     """
     since = max(healed, *(call.last_time for call in (lease.grant, *lease.renewals)))
     for call, keys in reads:

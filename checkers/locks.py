@@ -55,8 +55,8 @@ _Ints = NDArray[np.int64]
 class Locks:
     """Checker of distributed locks: at most `places` processes may hold a lock at a time.
 
-    With `fencing`, it checks that the fencing tokens increase. The limit on holders is then checked only if
-    `lease_seconds` is set too.
+    If `fencing` is true, it checks that the fencing tokens increase. With `fencing` but without
+    `lease_seconds`, it allows any number of holders.
     """
 
     fencing: bool = False

@@ -387,7 +387,16 @@ class _SetHistory:
 
 
 def _locate_losses(elements: Sequence[_ElementTimeline]) -> dict[str, Any]:
-    """Return the details that list the acknowledgements of lost elements, and say when the first was lost."""
+    """Return the `Evidence.details` that say where in the history the lost `elements` were lost.
+
+    The values are event indices. "First" refers to the lost element that was acknowledged earliest.
+
+    - "affected": the acknowledgement of each element.
+    - "seen": the last read that saw the first element, if there is one and a later read missed the element.
+    - "missed": the read that first showed that this element was gone.
+
+    Return {} if none of the elements was acknowledged.
+    """
     acknowledged = {one.acknowledged.index: one for one in elements if one.acknowledged is not None}
     if not acknowledged:
         return {}

@@ -288,7 +288,11 @@ def _describe_node_and_time(event: Op) -> str:
 
 
 def _build_affected_event_details(anomalies: Sequence[_Anomaly]) -> dict[str, Any]:
-    """Return the details that list the acknowledgements of lost messages, or else the wrong responses."""
+    """Return the `Evidence.details` with the indices of the events that `anomalies`, all of one kind, affect.
+
+    For lost messages, "affected" has their acknowledgements, and "missed" has the end of a read that lacks
+    the earliest acknowledged one. For any other kind, "affected" has the responses that were wrong.
+    """
     if anomalies[0].kind == "lost":
         first = min(anomalies, key=lambda one: one.events[0].index)
         return {

@@ -145,10 +145,10 @@ class FaultExemptionWrapper:
         return _mark_allowed(found, f"The promise does not cover what follows the fault {when}.")
 
     def _find_first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
-        """Return the first fault that voids the system's guarantee, or None.
+        """Return the first fault that voids the system's guarantee, or None if no fault does.
 
-        A fault voids the guarantee if, for one of the `exemptions`, it leaves at least `count` nodes crashed.
-        Nodes that are still down from earlier faults count too.
+        A fault voids the guarantee if it leaves at least `exemption.count` nodes crashed at once, for any
+        exemption in `exemptions`. Nodes that are still down from earlier faults count too.
         """
         done = sorted(
             [*find_kills_that_forced_elections(history), *list_injected_faults(history)],
@@ -173,8 +173,9 @@ class FaultExemptionWrapper:
     def _list_nodes_crashed_together(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
         """Yield each set of nodes that `fault` may have crashed at the same time.
 
-        A kill yields one set, and a rolling restart one set per node. If `exemption` names nodes, only those
-        count. If it is about power cuts, only a fault that loses unsynced writes counts.
+        A kill yields one set, and a rolling restart one set per node. If `exemption` names nodes, all other
+        nodes are left out. If `exemption` applies only after a power cut, nothing is yielded unless `fault`
+        loses unsynced writes.
         """
         kind = get_fault_kind(fault.kind, fault.value)
         is_known = fault.kind in KINDS

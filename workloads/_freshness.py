@@ -14,11 +14,10 @@ def has_fresh_reads(test: Test) -> bool:
 
 
 def has_monotonic_server_reads(test: Test) -> bool:
-    """Return whether reads at any one server must be monotonic, so that a later read never shows an older
-    state.
+    """Return whether, in this test, a server must never answer a read with an older state than it did before.
 
-    The only exception is the read mode "default" without a promise of fresh reads, because a server then
-    forwards reads to a leader that may have been deposed.
+    The result is False only if the read mode is "default" and the test does not require fresh reads. A server
+    then forwards reads to a leader that may have been deposed.
     """
     return test.requires_fresh_reads or test.options.reads != "default"
 

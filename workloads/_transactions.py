@@ -45,8 +45,11 @@ class TransactionClient:
 
 
 def get_consistency_models(promise: Promise | None) -> tuple[str, ...]:
-    """Return a tuple with the one consistency model to check: the promise's model, or else
-    "strict-serializable"."""
+    """Return the consistency model to check, as a tuple of one name.
+
+    It is the model that `promise` names. If there is no promise, or it names no model, it is
+    "strict-serializable".
+    """
     return ((promise and promise.model) or "strict-serializable",)
 
 

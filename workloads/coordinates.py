@@ -68,7 +68,10 @@ class CoordinatesClient:
     """
 
     def __init__(self, kv: Any, node: str, away: Mapping[str, float]) -> None:
-        """Wrap `kv`. `away` has the true round-trip seconds from `node` to each other node."""
+        """Wrap `kv`, the system's client for `node`.
+
+        `away` maps each other node to its true round-trip time from `node`, in seconds.
+        """
         self._kv = kv
         self._node = node
         self._away = away

@@ -40,7 +40,10 @@ class Leader(Workload):
         return LockContentionGenerator("leader", Operation("observe", key="leader"))
 
     def final_generator(self, test: Test) -> Source:
-        """Make each client read who leads, and then resign. A short run might otherwise never do either."""
+        """Make each client observe the current leader, and then give up its own leadership.
+
+        A short run might otherwise contain neither operation.
+        """
         return gen.each_thread([Operation(f, key="leader") for f in ("observe", "release")])
 
     def make_probe_operation(self) -> Operation:

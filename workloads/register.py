@@ -157,15 +157,18 @@ class _ActiveKey(msgspec.Struct, frozen=True):
         return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
 
     def build_replacement_key(self, number: int) -> _ActiveKey:
-        """Return a fresh key with the serial number `number`, to take the place of this key once it has had
-        its share of operations."""
+        """Return a new, unused key to replace this one, which has reached its limit on operations.
+
+        The new key has the same prefix, and its name ends with the serial number `number`.
+        """
         return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
 
 
 def create_initial_keys(prefixes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
     """Return the keys that a run starts with, one for each key prefix in `prefixes`.
 
-    Clients may delete only the last of these keys. A key that later takes its place may be deleted too.
+    Only the last key in the result is deletable, which means that clients may delete it. The keys that
+    replace it during the run are deletable too.
     """
     last = len(prefixes) - 1
     return tuple(

@@ -137,9 +137,9 @@ class PublishGenerator(msgspec.Struct, frozen=True):
 class FinalPhaseGenerator(msgspec.Struct, frozen=True):
     """The generator of one thread's operations in the final phase.
 
-    The thread reads the whole stream if its number is below `readers`, and otherwise asks whether the stream
-    exists. If the stream exists, the thread then publishes a last message (the operation `flush`) to test its
-    connection.
+    `readers` is a count: threads 0 to `readers - 1` read the whole stream, and the other threads only ask
+    whether the stream exists. If it exists, the thread then publishes a last message (the operation `flush`)
+    to test its connection.
     """
 
     readers: int

@@ -89,7 +89,10 @@ class WatchClient:
 
 
 class WatchGenerator(msgspec.Struct, frozen=True):
-    """An endless generator in which the upper half of the threads watch, and the lower half write."""
+    """An endless generator in which half of the threads watch keys, and the others write them.
+
+    The watchers are the threads with the higher numbers.
+    """
 
     seen: tuple[int, ...]
     """The last index that each thread saw, or 0."""

@@ -53,8 +53,11 @@ class Anomaly(NamedTuple):
 
 
 def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
-    """Convert the anomalies to evidence, keeping only the first anomaly of each kind. The order is
-    preserved. `details["affected"]` has the offending operation of every anomaly of that kind."""
+    """Return one piece of evidence for each kind of anomaly, built from the first anomaly of that kind.
+
+    The kinds keep their order of first appearance. Each piece's `details["affected"]` covers all anomalies of
+    its kind: it has the event index of each one's offending operation.
+    """
     first: dict[str, Anomaly] = {}
     affected: dict[str, set[int]] = {}
     for anomaly in anomalies:

@@ -52,10 +52,9 @@ def convert_initial_keys_to_history_types(
     """Return a copy of the map `initial`, with its keys converted to match `history_keys`.
 
     `initial` may come from JSON, whose keys are always strings. So `{"1": 5}` becomes `{1: 5}` if the history
-    has the key 1 and not "1".
+    has the key 1 and not "1". A string is not converted if `initial` already has the integer as a key too.
 
-    Raises NotARegister for a key that matches none of `history_keys`. That includes "1" in this example if
-    `initial` also has the key 1, because it is then not converted.
+    Raises NotARegister if, after the conversion, a key is not in `history_keys`.
     """
     found = {}
     for name, value in initial.items():

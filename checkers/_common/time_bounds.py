@@ -20,9 +20,13 @@ NEEDS_QUORUM = (*NEEDS_RUNNING_NODES, "recovery")
 def build_details_if_only_late(
     evidence: Sequence[Evidence], timed_kinds: Collection[str], problems: Sequence[str]
 ) -> dict[str, list[str]]:
-    """Return the entry for `Verdict.details` which says that any of `problems` excuses the violations.
+    """Return the `Verdict.details` that mark a verdict whose only violations are missed time bounds.
 
-    The result is empty unless all of the evidence is of the `timed_kinds`.
+    `timed_kinds` are the kinds of evidence that report a missed time bound. `problems` are the kinds of
+    problem in a run, such as "crash", that excuse lateness. The run withdraws a marked verdict if it had such
+    a problem.
+
+    Return {} if there is no evidence, or if some evidence is of another kind.
     """
     is_only_late = bool(evidence) and all(one.kind in timed_kinds for one in evidence)
     return {EXCUSED_BY: list(problems)} if is_only_late else {}

@@ -81,18 +81,19 @@ def simulate_serial_execution(
 ) -> NDArray[np.int64]:
     """Guess a serial order of the transactions by running them one at a time against a simulated database.
 
-    Return the position in that order of each node of the dependency graph. The graph's first nodes are the
+    Return an array with each graph node's position in that order. The graph's first nodes are the
     transactions.
 
-    - `adjacency_arrays` is the graph, as `_graph.group_edges_by_source` returns it.
+    - `adjacency_arrays` is the dependency graph, as `_graph.group_edges_by_source` returns it.
     - `component` has each node's strongly connected component. Within a component, rw edges are ignored.
     - `reads` has the transactions' reads. Transaction t writes the keys
       `written_keys[write_offsets[t]:write_offsets[t + 1]]`.
-    - `priority` has each node's priority, as a permutation of 0, 1, and so on.
+    - `priority` has a distinct number for each node, from 0 up. Where there is a choice, the node with the
+      lowest number runs first.
 
     A node is ready once its predecessors have run, and so have all readers of the values that it overwrites.
-    The ready node with the lowest rank runs next. If no node is ready, the lowest-ranked node that had to
-    wait for readers runs, or else the lowest-ranked remaining node.
+    Ready nodes run first. If no node is ready, a node that had to wait for readers runs anyway. If there is
+    no such node either, any remaining node may run.
     """
     edge_offsets, targets, edge_types = adjacency_arrays
     nodes, transactions = len(edge_offsets) - 1, len(write_offsets) - 1

@@ -272,8 +272,8 @@ def find_shortest_path(
 ) -> tuple[int, int]:
     """Find a shortest path from node `start` to node `destination` in `graph`.
 
-    Return the path's length, or -1 if no path is shorter than `length_limit`, and the number of edges
-    examined. Call `trace_path_edges` afterwards to get the path itself.
+    Return (the path's length, the number of edges examined). The length is -1 if no path is shorter than
+    `length_limit`. Call `trace_path_edges` afterwards to get the path itself.
 
     The path uses only the edge types in the mask `allowed_edge_types`, and only nodes with the same
     `component` number as `destination`. Edges that leave a helper node (a node that is not a transaction) do

@@ -206,10 +206,11 @@ def build_version_orders(
 
 @njit(cache=True, nogil=True)
 def _is_right_after_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
-    """Return whether an append and its transaction's previous append to the same list ended up adjacent.
+    """Return whether the element of `append` directly follows the one that its transaction appended before.
 
-    The previous one must be directly before it. The result is also True if there is no previous one. `append`
-    is the index of the append, and `position` has the position of each append's element in its list.
+    Only appends to the same list count. The result is also True if `append` is the transaction's first append
+    to that list. `append` is the index of a micro-operation, and `position` has the position of each append's
+    element in its list.
     """
     before = lists.previous[append]
     while before >= 0 and lists.reads[before]:

@@ -216,14 +216,17 @@ def _search_component_for_cycles(
 ) -> None:
     """Search one strongly connected component for an example of each of `cycle_types`, such as "G1c".
 
-    The component is number `component` of `components`. The most severe type is tried first, and a search
-    examines about `steps_max` edges at most. Each cycle is added to `result`. `level` selects the suffix of
-    its name: none (0), "-process" (1) or "-realtime" (2).
+    The most severe type is tried first, and each cycle found is added to `result`.
 
-    `complexity_by_anomaly` maps each anomaly already reported for the component to the length of its cycle,
-    and is updated. An inferred edge counts as `inferred_edge_weight` edges. A type is normally skipped if a
-    reported anomaly implies it. The exception is when the reported cycle is long, and the new one is at most
-    as long.
+    - `component` is the component's number in `components`.
+    - `level` selects the suffix of the anomalies' names: none (0), "-process" (1) or "-realtime" (2).
+    - `steps_max` is the approximate limit on the edges that one search examines.
+    - `complexity_by_anomaly` has the complexity of the cycle of each anomaly already reported for the
+      component, and is updated. A cycle's complexity is its length, with each inferred edge counted as
+      `inferred_edge_weight` edges.
+
+    A type is normally skipped if a reported anomaly implies it. But if the reported cycle's complexity
+    exceeds EASY_EFFORT_MAX, a new cycle that is no more complex is reported too.
     """
     here: set[str] = set()
     steps = steps_max

@@ -37,11 +37,11 @@ KIND_NAMES = ("ww", "wr", "rw", "process", "realtime", "link")
 
 @dataclass(frozen=True, slots=True)
 class Graph:
-    """A directed graph in parallel arrays: edge i leads from `source[i]` to `target[i]` and has kind
-    `edge[i]`.
+    """A directed graph, stored as parallel arrays with one entry per edge.
 
-    Nodes 0 to `transactions - 1` are transactions. Higher numbers are helper nodes, which only link
-    transactions to each other.
+    Edge i leads from `source[i]` to `target[i]`, and has the kind `edge[i]`. The fields `transactions` and
+    `nodes` are counts. Nodes 0 to `transactions - 1` are transactions. Higher numbers are helper nodes, which
+    only link transactions to each other.
     """
 
     transactions: int

@@ -113,10 +113,11 @@ def find_violations(
 
 
 def find_model_implying_guarantees(models: Collection[str]) -> str:
-    """Return the consistency model, "PRAM" or "causal", with which to check session guarantees across keys.
+    """Return the consistency model with which to check the session guarantees in `models` across keys.
 
-    The model implies all the guarantees in `models`. It is needed only if they mix a guarantee about reads,
-    such as monotonic-reads, with one about writes, such as monotonic-writes. Otherwise return "".
+    If `models` mixes a guarantee about reads, such as monotonic-reads, with one about writes, such as
+    monotonic-writes, return "PRAM" or "causal": the weaker of the two that implies all of `models`. Otherwise
+    no such check is needed, and the result is "".
     """
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
         return ""

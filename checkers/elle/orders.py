@@ -64,8 +64,9 @@ class SearchLimitExceeded(Exception):
 
 
 def group_writes_by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
-    """Return a list of writes for each key that has at least two. `writes` is indexed by (key,
-    transaction).
+    """Group the writes into one list per key, and leave out the keys that have only one write.
+
+    `writes` maps (key, transaction) to that transaction's write of the key.
     """
     keys: dict[int, list[Write]] = {}
     for (key, _), write in writes.items():

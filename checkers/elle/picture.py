@@ -111,7 +111,10 @@ def _format_box_lines(transactions: Transactions, name: str, transaction: int) -
 
 
 def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_TransactionBox]:
-    """Lay out the boxes without overlap: two side by side, and more clockwise on an ellipse."""
+    """Return a box for each transaction's lines in `texts`, placed so that no boxes overlap.
+
+    Two boxes stand side by side. Three or more are arranged clockwise on an ellipse.
+    """
     sizes = [(max(map(len, lines)) * _CHARACTER + 2 * _PAD, len(lines) * _LINE + 2 * _PAD) for lines in texts]
     if len(texts) == 2:
         left = _PAD

@@ -148,11 +148,13 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         return self, 0 if len(chosen) <= PART_MAX else level
 
     def _include_related_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """Return the mask of transactions `selected`, extended by the transactions that are related to them.
+        """Return a copy of the mask `selected` that also includes the related transactions.
 
-        A transaction is related if it read from a chosen one, or a chosen one read from it. The transactions
-        that ran during the same period as the chosen ones are added too, unless there are more than PART_MAX
-        of them.
+        These are added:
+
+        - each transaction that read from a selected transaction, or that a selected transaction read from;
+        - all transactions that ran between the first invocation and the last completion of the selected ones,
+          unless more than PART_MAX transactions ran in that period.
         """
         transactions, registers = self.transactions, self.registers
         reads = self.reads[self.saw[self.reads] >= 0]

@@ -157,9 +157,10 @@ CONCUR 2017.
 
 
 def iter_weaker_decidable_models(model: str) -> Iterator[str]:
-    """Yield the consistency models that `model` implies and that can be checked directly.
+    """Yield the strongest consistency models that are weaker than `model` and can be checked directly.
 
-    `model` itself is left out, and so is any model that another of the results implies.
+    A model can be checked directly if it has an algorithm of its own. None of the yielded models implies
+    another.
     """
     implied = {
         name

@@ -174,8 +174,8 @@ class ZoneExplainer:
     def _list_values_before_cas(self, operation: int) -> list[int]:
         """Return the values that the register held before the compare-and-set `operation`, newest first.
 
-        The list starts with the value that `operation` expected. While the last value was itself written by a
-        compare-and-set, the list continues with the value that that operation expected.
+        The list starts with the value that `operation` expected, and follows the chain of compare-and-sets
+        backwards. For example, after write(1) and cas(1, 2), the result for cas(2, 3) has the ids of 2 and 1.
         """
         values = [int(self.columns.observed[operation])]
         while (writer := self.writers[values[-1]]) >= 0 and self.columns.kind[writer] == CAS:
@@ -185,9 +185,11 @@ class ZoneExplainer:
     def _find_cas_rows_without_shown_writer(self, evidence_operations: Sequence[int]) -> list[int]:
         """Return the compare-and-sets in the evidence whose expected value has no write in the evidence.
 
-        `evidence_operations` has the operations that a diagram will draw. The diagram must assume that these
-        compare-and-sets are legal. One that expects a value which was written twice is included too, because
-        it is unknown which write it saw. The result has rows of `History.operations`.
+        `evidence_operations` has the operations that a diagram will draw. The diagram must assume that the
+        returned compare-and-sets are legal, because it cannot show where their expected values came from.
+
+        A compare-and-set is also returned if its expected value was written more than once, because it is
+        then unknown which write it saw. The result has rows of `History.operations`.
         """
         trusted = [
             one
@@ -426,9 +428,11 @@ class ZoneExplainer:
         """Return the simplest example of a stale read that missed `missed_write`.
 
         `stale_read` is a read that is known to have missed that write. The candidates are the operations that
-        began after `missed_write` completed, but still observed the value of `stale_read`, or a value linked
-        to it by compare-and-sets. The candidate with the oldest value wins. Among equals, the one that
-        completed first wins.
+        began after `missed_write` completed, but still observed the same value as `stale_read`, or a value
+        linked to it by compare-and-sets.
+
+        Return the candidate that observed the oldest value. If several did, return the one that completed
+        first. If there is no candidate, return `stale_read`.
         """
         columns = self.columns
         root = columns.observed[stale_read]

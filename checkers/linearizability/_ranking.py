@@ -38,8 +38,11 @@ class ViolationCandidate:
 def rank_violations(
     history: History, violations: Sequence[ViolationCandidate], count: int
 ) -> Sequence[ViolationCandidate]:
-    """Return the `count` most informative violations, best first. If that is more than one, it includes the
-    earliest."""
+    """Return the `count` most informative violations, best first.
+
+    Violations during a fault rank highest, then those after a fault. If `count` is greater than 1, the result
+    always includes the violation that comes first in the history.
+    """
     if not count or len(violations) <= 1:
         return violations[:count]
     event = np.array([one.event for one in violations])

@@ -266,7 +266,10 @@ class _SearchState:
 
     @property
     def max_completions_linearized(self) -> int:
-        """How many operations, in completion order, the search's best attempt has linearized."""
+        """The furthest that the search has got, as a number of completions.
+
+        A result of n means that some attempt linearized all of the first n operations to complete.
+        """
         return int(self._search_variables[kernel.REACHED])
 
     @property

@@ -80,10 +80,11 @@ def check_versions(history: History, columns: RegisterOperations) -> tuple[Bytes
 def may_evidence_contradict_version_numbers(
     history: History, columns: RegisterOperations, evidence: Evidence
 ) -> bool:
-    """Return whether the operations that `evidence` does not blame may contradict their version numbers.
+    """Return whether `evidence` may show a second violation, one of version numbers, by accident.
 
-    `_zones` builds evidence from values alone, and ignores the version numbers that operations report. So its
-    evidence can show a second violation, besides the one that it explains.
+    `_zones` builds evidence from values alone, and ignores the version numbers that operations report. This
+    function leaves out the operation that the evidence blames, and checks the remaining operations of the
+    evidence against their version numbers.
     """
     invoked = history.operations.invoke[columns.row]
     rest = columns.select_operations(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))

@@ -87,7 +87,8 @@ class OnlineChecker(Protocol, metaclass=KeepsOldNames):
 class _WriteChain:
     """A value that a write stored, together with the values that compare-and-sets derived from it.
 
-    Among the operations on these values, `first` is the earliest completion and `last` the latest invocation.
+    `first` and `last` are event indices. Among all operations on these values, `first` is the earliest
+    completion, and `last` is the latest invocation.
     """
 
     __slots__ = ("first", "last", "over")

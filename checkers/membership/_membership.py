@@ -245,11 +245,13 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
 def _apply_graceful_leave(
     known: list[ClusterCondition], departure: GracefulLeave
 ) -> Iterator[ClusterCondition]:
-    """Yield the cluster states in `known`, changed so that a node that left gracefully counts as dead.
+    """Yield the cluster states in `known`, changed so that the node of `departure` counts as dead while away.
 
-    The node is dead from the end of its leave until it starts to rejoin. While the leave or the rejoin is in
-    progress, the node may or may not be running. Such a period yields only two instants: the state before the
-    change at its start, and the state after the change at its end.
+    The node left gracefully. It is dead from the end of its leave until it starts to rejoin.
+
+    While the leave or the rejoin is in progress, it is unknown whether the node is running. So no state
+    covers such a period. Instead, two states of zero duration are yielded: the old state at the period's
+    start, and the new state at its end.
     """
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone

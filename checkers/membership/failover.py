@@ -169,8 +169,11 @@ class _FailoverCheck:
                         found_ns = answered.time
 
     def _have_been_connected(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
-        """Return whether both datacenters had a majority of servers up, and no cut link, during the last
-        `self.checker.acquainted` seconds before `at_ns`."""
+        """Return whether two datacenters have been connected for long enough to require failover.
+
+        They are connected while each has a majority of its servers running, and no link between their running
+        nodes is cut. That must certainly have held for the `self.checker.acquainted` seconds before `at_ns`.
+        """
         since_ns = at_ns - self.checker.acquainted * 1e9
         for condition in self.membership.known:
             if condition.begin_ns <= at_ns and condition.end_ns >= since_ns:

@@ -342,9 +342,10 @@ class Gossip:
 def _measure_convergence_seconds(
     membership: MembershipHistory, heal: int | None
 ) -> tuple[float | None, list[str]]:
-    """Return how many seconds after the last heal every agent saw all members as alive, and kept doing so.
+    """Measure how long the agents' member lists took to converge after `heal`, the time of the last heal.
 
-    Also return a list of reasons why that time cannot be determined. If there are any, the seconds are None.
+    The lists have converged once every agent sees all members as alive, and keeps doing so. Return (seconds,
+    []) if that time can be determined, and otherwise (None, the reasons why not).
     """
     if heal is None:
         return None, ["Convergence cannot be judged: the cluster was not whole at the end of the history"]

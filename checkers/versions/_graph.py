@@ -31,8 +31,9 @@ Column = NDArray[np.int64]
 class Graph:
     """A directed graph in which a path from version A to version B means that A must be older than B.
 
-    The vertices below `versions` stand for versions. The others are helper vertices, which let a few edges
-    order many pairs of versions.
+    A version is one value of one key, and `versions` is the number of versions. Vertices 0 to `versions - 1`
+    stand for the versions with those ids. Vertices with higher numbers are helper vertices, which let a few
+    edges order many pairs of versions.
     """
 
     def __init__(self, versions: int) -> None:

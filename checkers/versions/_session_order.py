@@ -26,11 +26,12 @@ def find_pairs_violating_session_guarantees(
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
-    `has_global_versions` means that version numbers are comparable across keys. Return (earlier, same,
-    judged):
+    `has_global_versions` means that version numbers are comparable across keys. Return the arrays (earlier,
+    same, judged):
 
     - `earlier[g, i]` is the operation that operation i contradicts under session guarantee g, or -1.
-    - `same[i]` is the first read of A if the session read A, then B, and then A again in operation i, or -1.
+    - `same[i]` marks a session that read a value A, then another value, and then A again in operation i. It
+      is the first read of A, or -1 if operation i is no such read.
     - `judged[g]` counts the operations that had an earlier operation to compare with under guarantee g.
     """
     start, finish, horizon = operations.start, operations.finish, operations.horizon

@@ -72,7 +72,10 @@ class VersionHistory:
 
     @property
     def horizon(self) -> int:
-        """The number of events in the history. As an event's position, it means that it never happened."""
+        """The number of events in the history.
+
+        No event has this index, so it also serves as the event index that means "never".
+        """
         return self.registers.horizon
 
     @property

@@ -310,7 +310,11 @@ class _WatchCheck:
         return self._build_evidence(kind, watch, text, [describer.get_writer(version), witness])
 
     def _get_watch_times(self, watch: int) -> tuple[int, int, int | None]:
-        """Return the times in nanoseconds at which a watch began, ended, and was due to wake (or None)."""
+        """Return the times in nanoseconds at which a watch began, ended, and was due to wake.
+
+        A watch is due to wake once the change that it waits for has taken effect. That time is None if the
+        watch waited for no change, or ended before one took effect.
+        """
         watches, time = self.watches, self.history.time
         complete = int(watches.complete[watch])
         ended = int(time[complete]) if complete >= 0 else self.end_ns
@@ -320,8 +324,10 @@ class _WatchCheck:
         return int(time[watches.invoke[watch]]), ended, int(time[due]) if changes else None
 
     def _measure_longest_healthy_seconds(self, begin: int, end: int) -> float:
-        """Return the longest period, in seconds, between `begin` and `end` during which the cluster was
-        healthy."""
+        """Return the length in seconds of the longest period in which the cluster was healthy.
+
+        Only the time from `begin` to `end`, both in nanoseconds, counts.
+        """
         return max((min(end, stop) - max(begin, start) for start, stop in self.calm), default=0) / 1e9
 
     # --- Order -------------------------------------------------------------------------------------------

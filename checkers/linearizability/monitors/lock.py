@@ -27,7 +27,7 @@ NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
 
 
 def check_lock(calls: CallColumns) -> Violation | None:
-    """Return a violation in a lock's history, or None."""
+    """Return a violation if a lock's history is not linearizable, and otherwise None."""
     model = calls.model
     assert isinstance(model, Lock)
     acquires = calls.mask_operations_by_function("acquire")

@@ -17,7 +17,7 @@ from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, che
 
 
 def check_semaphore(calls: CallColumns) -> Violation | None:
-    """Return a violation in a semaphore's history, or None."""
+    """Return a violation if a semaphore's history is not linearizable, and otherwise None."""
     model = calls.model
     assert isinstance(model, Semaphore)
     kind = np.where(calls.mask_operations_by_function("acquire"), UP, DOWN).astype(np.int8)

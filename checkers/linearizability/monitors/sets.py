@@ -361,10 +361,12 @@ def _build_incomparable_reads_violation(
 ) -> Violation:
     """Build the violation for two reads of the whole set, each of which has an element that the other lacks.
 
-    `returned_elements` has the elements of all `reads`, concatenated, and `read_of_element` says which read
-    each came from. `size_rank_of_read` ranks the reads by size, and `size_rank_of_element` has the rank of
-    the smallest read that shows each element. `first_unnested_rank` is the first rank at which the reads are
-    not nested.
+    - `returned_elements` has the elements of all `reads`, concatenated, and `read_of_element` says which read
+      each came from.
+    - `size_rank_of_read` ranks the reads by size, from 0 up. Reads of equal size share a rank.
+    - `size_rank_of_element` has, for each element, the rank of the smallest read that shows it.
+    - `first_unnested_rank` is the lowest rank at which a read lacks an element that another read of the same
+      or a lower rank has.
     """
     larger = int(np.argmax(size_rank_of_read == first_unnested_rank))
     mine = returned_elements[read_of_element == larger]

@@ -210,12 +210,13 @@ def _describe_late_or_missing_pop(container: ContainerHistory, element: int) -> 
 
 
 def _find_lost_elements(container: ContainerHistory, lifo_result: _LifoCheckResult) -> NDArray[np.int64]:
-    """Return the elements that must have left the stack, if there were too few pops to remove them all.
+    """Return the elements that vanished from the stack, if the crashed pops are too few to explain that.
 
-    `lifo_result.late` lists the elements that no pop returned, and `lifo_result.deadline` says when each must
-    have left. Each needs a crashed pop that began before its deadline. If there are enough such pops, the
-    result is empty. Otherwise it has indices into `lifo_result.late`, sorted by deadline, up to the first
-    element for which no pop is left.
+    `lifo_result.late` lists the elements that no pop returned, and `lifo_result.deadline` says by when each
+    must have left the stack. Each such element needs its own crashed pop, which began before its deadline.
+
+    If there are enough crashed pops, the result is empty. Otherwise it has indices into `lifo_result.late`,
+    sorted by deadline. It ends with the first element for which no crashed pop is left.
     """
     urgent = np.argsort(lifo_result.deadline, kind="stable")
     takers = np.searchsorted(container.crashed_start, lifo_result.deadline[urgent])
@@ -398,13 +399,18 @@ def _set_pop_deadlines(
     deadline: int,
     causing_step: int,
 ) -> None:
-    """Record that the missing elements pushed between `after` and `before` must be popped by `deadline`.
+    """Give `deadline` to each missing element whose push overlaps the interval from `after` to `before`.
 
-    An element is missing if no pop returned it. The push of element e lasts from `push_start[e]` to
-    `push_finish[e]`, and needs only to overlap the interval.
+    An element is missing if it was pushed, but no pop returned it. Its deadline is the moment by which a
+    crashed pop must have removed it. An element that already has a deadline keeps it.
 
-    Only elements without a deadline are affected, which the segment tree `without_deadline` holds. Each one
-    is removed from the tree, and gets `deadlines[e] = deadline` and `causing_steps[e] = causing_step`.
+    - `push_start` and `push_finish` have the invocation and completion of each missing element's push.
+    - `without_deadline` is a segment tree of the missing elements that have no deadline yet. Each element
+      that gets one is removed from the tree.
+    - `causing_step` is the number of the step of `check_lifo_order` that imposed `deadline`, or -1 if none
+      did. It is kept to explain a violation.
+    - `deadlines` and `causing_steps` are the outputs. They get `deadline` and `causing_step` at the index of
+      each affected element.
     """
     first: int = np.searchsorted(push_finish, after, side="right")  # type: ignore[assignment]
     while True:
