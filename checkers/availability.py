@@ -2,7 +2,8 @@
 
 Verifies
     that on each node, some operation both began and completed `ok` within `recovery` seconds after the last
-    heal. An `invalid` verdict is a liveness failure, not a safety failure.
+    heal. An `invalid` verdict is a liveness failure, not a safety failure. If a node's first success comes
+    later, an operation must show that it did not serve at the deadline. A lost race for a lock does not.
 
 Does not verify
     availability during faults, which is only reported: a system may give up availability in a partition
@@ -28,6 +29,11 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _Pair = tuple[Op, Op | None]
+
+_CONDITIONAL = frozenset(
+    {"access", "acquire", "cas", "create", "delete-min", "dequeue", "pop", "renew", "transfer", "txn", "use"}
+)
+"""The functions that also fail on a healthy node, for example because another client holds the lock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +79,7 @@ class Availability:
             answers = [done.time for _, done in tried if done is not None and done.type == "ok"]
             if answers and min(answers) <= bound:
                 recovered[node] = round((min(answers) - heal) / 1e9, 3)
-            elif not tried or int(history.time[-1]) < bound:
+            elif not tried or int(history.time[-1]) < bound or _may_have_served(pairs, node, heal, bound):
                 silent.append(node)
             else:
                 evidence.append(self._build_unrecovered_node_evidence(node, tried, heal))
@@ -90,9 +96,9 @@ class Availability:
             )
         if silent:
             return self._build_unknown_verdict(
-                f"Recovery cannot be judged: on {', '.join(silent)} nothing succeeded after the last heal at "
-                f"{heal / 1e9:.3f} s, and clients did not try until the bound of "
-                f"{self.recovery:g} s had passed.",
+                f"Recovery cannot be judged: on {', '.join(silent)} nothing succeeded within "
+                f"{self.recovery:g} s after the last heal at {heal / 1e9:.3f} s, but no operation shows that "
+                "the node was out of service at the end of that time.",
                 details,
             )
         return Verdict(
@@ -124,6 +130,24 @@ class Availability:
         return Verdict(
             checker=self.name, valid="unknown", outcome="liveness", summary=summary, details=details
         )
+
+
+def _may_have_served(pairs: Iterable[_Pair], node: str, heal: int, bound: int) -> bool:
+    """Return whether the node served after the deadline `bound`, and nothing shows that it could not before.
+
+    An operation shows that if it began before the node's first successful one, and was pending or failed
+    unconditionally at the deadline or later. A success that was pending at the deadline shows it too.
+    """
+    for invoke, completion in pairs:
+        if invoke.node != node or invoke.time < heal:
+            continue
+        if completion is None:
+            return False
+        if completion.type == "ok":
+            return invoke.time > bound
+        if completion.time >= bound and (completion.type == "info" or invoke.f not in _CONDITIONAL):
+            return False
+    return False
 
 
 def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:

@@ -34,9 +34,28 @@ def test_a_node_that_serves_again_within_the_bound_has_recovered(recorded: Recor
     assert verdict.details["recovered seconds"] == {"n1": 2.5}
 
 
+@pytest.mark.parametrize(
+    ("at", "f", "outcome", "valid"),
+    [
+        (10.8, "read", "fail", "invalid"),
+        (10.8, "read", "ok", "invalid"),
+        (10.8, "acquire", "info", "invalid"),
+        (10.8, "acquire", "fail", "unknown"),
+        (8, "read", "fail", "unknown"),
+    ],
+)
+def test_a_late_first_success_is_a_failure_only_with_proof_from_the_deadline(
+    recorded: Recorded, at: float, f: str, outcome: str, valid: str
+) -> None:
+    """A healthy node got only requests for a semaphore that was taken, and was said not to have recovered."""
+    attempt = [(*row[:3], f, *row[4:]) for row in operation(at, 1, outcome)]
+    history = recorded(*KILL, *attempt, *operation(12, 2, "ok"))
+    assert Availability(recovery=5).check(history).valid == valid
+
+
 def test_a_node_that_does_not_serve_within_the_bound_has_not_come_back(recorded: Recorded) -> None:
     verdict = Availability(recovery=5).check(
-        recorded(*KILL, *operation(7, 0, "ok", "n2"), *operation(8, 1, "fail"), *operation(12, 1, "ok"))
+        recorded(*KILL, *operation(7, 0, "ok", "n2"), *operation(10.8, 1, "fail"), *operation(12, 1, "ok"))
     )
     assert (verdict.valid, verdict.outcome) == ("invalid", "liveness")
     assert "No operation succeeded on n1 within 5 s" in verdict.summary
