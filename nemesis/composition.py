@@ -37,19 +37,19 @@ def build_seeded_package(
     )
 
 
-def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
-    """Return an error message that describes the missing capabilities `lacking`.
+def describe_missing_capabilities(missing: frozenset[str], forbidden: Mapping[str, str]) -> str:
+    """Return an error message that describes the `missing` capabilities.
 
     The message says for each capability whether the world, the adapter or the run lacks it. `forbidden` maps
-    disabled capabilities to advice on how to enable them. The advice for those in `lacking` is appended.
+    disabled capabilities to advice on how to enable them. The advice for those in `missing` is appended.
     """
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
     parts = [
-        f"{who} cannot {' or '.join(can[name] for name in sorted(lacking & can.keys()))}"
+        f"{who} cannot {' or '.join(can[name] for name in sorted(missing & can.keys()))}"
         for who, can in both
-        if lacking & can.keys()
+        if missing & can.keys()
     ]
-    return "; ".join([*parts, *sorted({why for name, why in forbidden.items() if name in lacking})])
+    return "; ".join([*parts, *sorted({why for name, why in forbidden.items() if name in missing})])
 
 
 def compose(

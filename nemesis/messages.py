@@ -22,7 +22,7 @@ _RELEASED_PIECES = 40
 """About how many pieces of each connection are released singly, before the rest follows at once."""
 
 
-class MessageHold:
+class LinkMessageHolder:
     """Holds back the messages on some links, and later releases them in a random order.
 
     `owner` names this hold in `set_link_shapes`, so that other nemeses' faults on the same links stay in

@@ -74,11 +74,11 @@ def parse_moment_option(text: str) -> tuple[str, float]:
     return moment, float(delay or 0)
 
 
-def delay_faults_until_trigger_event(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
-    """Return a copy of the package `whole` in which each fault waits for an event, such as an election,
+def delay_faults_until_trigger_event(moment: str, composed: Package, parts: Sequence[Package]) -> Package:
+    """Return a copy of the package `composed` in which each fault waits for an event, such as an election,
     before it starts.
 
-    `moment` is the value of `--moment`, which names the event. `parts` are the packages that `whole` was
+    `moment` is the value of `--moment`, which names the event. `parts` are the packages that `composed` was
     composed of.
     """
     actions = [part for part in parts if all(get_fault_kind(name).operator_action for name in part.kinds)]
@@ -89,12 +89,12 @@ def delay_faults_until_trigger_event(moment: str, whole: Package, parts: Sequenc
             f"the moment {ACTION} needs an operator's action and a fault: maintenance,kill:one"
         )
     if name == ELECTION or not (actions and faults):
-        generator = PostponedSchedule(gen.to_generator(whole.generator))
-        return replace(whole, nemesis=EventTriggeredNemesis(whole.nemesis, moment), generator=generator)
+        generator = PostponedSchedule(gen.to_generator(composed.generator))
+        return replace(composed, nemesis=EventTriggeredNemesis(composed.nemesis, moment), generator=generator)
     return replace(
-        whole,
+        composed,
         nemesis=EventTriggeredNemesis(
-            whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)
+            composed.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)
         ),
         generator=MergedActionAndFaultSchedule(
             actions=gen.any_of(*(part.generator for part in actions)),

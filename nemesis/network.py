@@ -25,7 +25,7 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.messages import MessageHold, set_link_shapes
+from splitbrain.nemesis.messages import LinkMessageHolder, set_link_shapes
 from splitbrain.nemesis.schedule import (
     LEAD_IN,
     SEVERAL_DATACENTERS,
@@ -74,7 +74,7 @@ class NetworkNemesis:
     def __init__(self) -> None:
         self._repeating: list[asyncio.Task[None]] = []
         self._resets = 0
-        self._hold = MessageHold("network's hold")
+        self._hold = LinkMessageHolder("network's hold")
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         set_shapes = partial(set_link_shapes, environment, "network")
@@ -204,7 +204,9 @@ def build_network_package(
     everything = [*mixtures, *(kinds if timing.targets or "jitter" in capabilities else [])]
     offered = select_targets(everything, timing.targets)
     possible = [
-        kept for specification in offered if (kept := _keep_supported_effects(specification, capabilities))
+        kept
+        for specification in offered
+        if (kept := _remove_unsupported_effects(specification, capabilities))
     ]
     return Package(
         name="network",
@@ -224,7 +226,7 @@ def build_network_package(
     )
 
 
-def _keep_supported_effects(
+def _remove_unsupported_effects(
     specification: Mapping[str, Any], capabilities: frozenset[str]
 ) -> Mapping[str, Any] | None:
     """Remove from a network fault's specification the effects, such as packet loss, that cannot be injected.

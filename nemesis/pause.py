@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
-from splitbrain.nemesis.messages import MessageHold
+from splitbrain.nemesis.messages import LinkMessageHolder
 from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
 from splitbrain.nemesis.sequences import (
     LATEST,
@@ -47,7 +47,7 @@ class PauseNemesis:
     def __init__(self) -> None:
         self._paused: set[str] = set()
         self._latest: list[str] = []
-        self._hold = MessageHold("pause")
+        self._hold = LinkMessageHolder("pause")
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster

@@ -79,12 +79,12 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
             return updated
         if event.f == self.order.f and event.value.get(ALL_DOWN):
             return msgspec.structs.replace(updated, missed=True)
-        if self.missed and self.due is None and _did_operation_start_nodes(event):
+        if self.missed and self.due is None and _has_operation_started_nodes(event):
             return msgspec.structs.replace(updated, due=event.time + nanoseconds(BOOT_SECONDS))
         return updated
 
 
-def _did_operation_start_nodes(completed: Op) -> bool:
+def _has_operation_started_nodes(completed: Op) -> bool:
     """Return whether this completed nemesis operation started or restarted any node."""
     starts = (
         not is_fault_start(completed.f)

@@ -111,19 +111,19 @@ def build_package(
 
 
 def _parse_targets(
-    names: str, wanted: Sequence[str], known: Mapping[str, Factory]
+    names: str, items: Sequence[str], factories: Mapping[str, Factory]
 ) -> Mapping[str, tuple[str, ...]]:
-    """Parse the items `wanted`, such as "kill:leader", into a mapping from each nemesis to its selected
+    """Parse `items`, such as "kill:leader", into a mapping from each nemesis to its selected
     targets.
 
-    An empty tuple selects all targets. Raises NemesisError if an item is neither in `known` nor a
+    An empty tuple selects all targets. Raises NemesisError if an item is neither in `factories` nor a
     "module:Class". `names` is the whole value of `--nemesis`, for that error message.
     """
     found: dict[str, tuple[str, ...]] = {}
     unknown = []
-    for one in wanted:
+    for one in items:
         name, colon, target = one.partition(":")
-        if name in known:
+        if name in factories:
             found[name] = (*found.get(name, ()), *([target] if colon else []))
         elif colon:
             found[one] = ()
@@ -131,18 +131,18 @@ def _parse_targets(
             unknown.append(name)
     if unknown or not found:
         raise NemesisError(
-            f"no nemesis {', '.join(unknown) or names!r}; there are none, {', '.join(known)}, swarm and all, "
-            "or your own as module:Class (several: joined by commas)"
+            f"no nemesis {', '.join(unknown) or names!r}; there are none, {', '.join(factories)}, "
+            "swarm and all, or your own as module:Class (several: joined by commas)"
         )
     return found
 
 
 def _list_factories_in_heal_order(
-    names: Iterable[str], known: Mapping[str, Factory], from_record: bool
+    names: Iterable[str], factories: Mapping[str, Factory], from_record: bool
 ) -> Mapping[str, Factory]:
     """Return the factories of the named nemeses, in the order in which their faults are healed. Users' own
     nemeses come first."""
     others = {
-        name: custom.load_user_nemesis_factory(name, from_record) for name in names if name not in known
+        name: custom.load_user_nemesis_factory(name, from_record) for name in names if name not in factories
     }
-    return {**others, **{name: known[name] for name in known if name in names}}
+    return {**others, **{name: factories[name] for name in factories if name in names}}

@@ -195,8 +195,8 @@ class Consul(Proconsul):
         version: str = msgspec.json.decode(answer.body)["Config"]["Version"]
         return version
 
-    def _build_config(self, cluster: Cluster, everywhere: Options, node: str) -> dict[str, Any]:
-        config = {"disable_update_check": True, **super()._build_config(cluster, everywhere, node)}
+    def _build_config(self, cluster: Cluster, global_options: Options, node: str) -> dict[str, Any]:
+        config = {"disable_update_check": True, **super()._build_config(cluster, global_options, node)}
         return {key: value for key, value in config.items() if key not in _CHOICES}
 
     def _build_gossip_config(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:

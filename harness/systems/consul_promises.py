@@ -62,16 +62,16 @@ _TRANSACTIONS: Mapping[str, Promise] = {
 
 
 def build_proconsul_promises(
-    options: Options, bounds: MembershipBounds | None, window: float
+    options: Options, bounds: MembershipBounds | None, max_stale_seconds: float
 ) -> dict[str, Promise]:
     """Return proconsul's promises, by workload name.
 
-    `bounds` is None if the gossip timing is unknown, for example because the user has changed it. `window` is
-    the number of seconds by which a default read may be stale.
+    `bounds` is None if the gossip timing is unknown, for example because the user has changed it.
+    `max_stale_seconds` is the number of seconds by which a default read may be stale.
     """
     return {
         name: replace(one, source=MANUAL)
-        for name, one in _build_common_promises(options, bounds, window).items()
+        for name, one in _build_common_promises(options, bounds, max_stale_seconds).items()
     }
 
 
@@ -104,9 +104,9 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
 
 
 def _build_common_promises(
-    options: Options, bounds: MembershipBounds | None, window: float | None
+    options: Options, bounds: MembershipBounds | None, max_stale_seconds: float | None
 ) -> dict[str, Promise]:
-    promised = _build_kv_workload_promises(options, window)
+    promised = _build_kv_workload_promises(options, max_stale_seconds)
     if options.datacenters == 1:
         return promised | ({} if bounds is None else _build_gossip_promises(options, bounds))
     reads = promised["register"]
@@ -124,8 +124,8 @@ def _build_common_promises(
     return promised
 
 
-def _build_kv_workload_promises(options: Options, window: float | None) -> dict[str, Promise]:
-    reads = _build_read_promise(options, window)
+def _build_kv_workload_promises(options: Options, max_stale_seconds: float | None) -> dict[str, Promise]:
+    reads = _build_read_promise(options, max_stale_seconds)
     stale_sessions = Promise(
         "Any server answers from its own state, which only moves forward through one log. A session may miss "
         "its own writes.",
@@ -154,18 +154,18 @@ def _build_kv_workload_promises(options: Options, window: float | None) -> dict[
     }
 
 
-def _build_read_promise(options: Options, window: float | None) -> Promise:
+def _build_read_promise(options: Options, max_stale_seconds: float | None) -> Promise:
     if options.reads == "consistent":
         return Promise("Linearizable: each consistent read is confirmed with a quorum.")
     if options.reads == "stale":
         said = "Writes are linearizable. Reads may be stale: any server answers from its own state."
         return Promise(said, model="consistent-prefix")
-    until = "it learns that it was deposed" if window is None else "its lease runs out"
+    until = "it learns that it was deposed" if max_stale_seconds is None else "its lease runs out"
     return Promise(
         "Linearizable but for a short window: a leader that was cut off or paused may serve stale values "
         f"until {until}.",
         model="consistent-prefix",
-        staleness=window,
+        staleness=max_stale_seconds,
     )
 
 

@@ -139,7 +139,7 @@ class Etcd(System):
         return set()
 
     @cached_property
-    def _join_as_learner_choices(self) -> Iterator[bool]:
+    def _alternating_join_as_learner_flags(self) -> Iterator[bool]:
         """An iterator that says whether the next new member joins as a learner. It alternates True and
         False."""
         return cycle((True, False))
@@ -300,7 +300,7 @@ class Etcd(System):
                 await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
-            member = {"peerURLs": [url], "isLearner": next(self._join_as_learner_choices)}
+            member = {"peerURLs": [url], "isLearner": next(self._alternating_join_as_learner_flags)}
             while node not in await self._fetch_member_ids(cluster, others):
                 await self._try_membership_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:

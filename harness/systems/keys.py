@@ -108,11 +108,11 @@ class _KeyPrefixingMethods:
         names: list[str] = await self._client.list_received_events()
         return [name.removeprefix(self._prefix) for name in names if name.startswith(self._prefix)]
 
-    def _add_prefix(self, named: Mapping[str, Any]) -> dict[str, Any]:
-        return {self._prefix + key: value for key, value in named.items()}
+    def _add_prefix(self, values_by_key: Mapping[str, Any]) -> dict[str, Any]:
+        return {self._prefix + key: value for key, value in values_by_key.items()}
 
-    def _remove_prefix(self, named: Mapping[str, Any]) -> dict[str, Any]:
-        return {key.removeprefix(self._prefix): value for key, value in named.items()}
+    def _remove_prefix(self, values_by_key: Mapping[str, Any]) -> dict[str, Any]:
+        return {key.removeprefix(self._prefix): value for key, value in values_by_key.items()}
 
 
 def decode_base64_value(value: str | None) -> Any:

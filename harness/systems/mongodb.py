@@ -135,23 +135,27 @@ class MongoDB(System):
     async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         first = options.nodes[0]
 
-        async def initiate_replica_set(one: ReplicaSet) -> None:
-            hosts = one.format_seed_list(cluster, options).split(",")
+        async def initiate_replica_set(replica_set: ReplicaSet) -> None:
+            hosts = replica_set.format_seed_list(cluster, options).split(",")
             config = {
                 **mongodb_settings.build_replica_set_config(options),
-                "_id": one.name,
+                "_id": replica_set.name,
                 "members": [{"_id": number, "host": host} for number, host in enumerate(hosts)],
-                **({"configsvr": True} if one.role == "configsvr" else {}),
+                **({"configsvr": True} if replica_set.role == "configsvr" else {}),
             }
             for node in options.nodes:
-                await _retry_setup_step(cluster, partial(_run_command, cluster, node, one.port, {"ping": 1}))
+                await _retry_setup_step(
+                    cluster, partial(_run_command, cluster, node, replica_set.port, {"ping": 1})
+                )
             try:
                 await _run_command(
-                    cluster, first, one.port, {"replSetInitiate": config}, timeout=FORM_SECONDS
+                    cluster, first, replica_set.port, {"replSetInitiate": config}, timeout=FORM_SECONDS
                 )
             except _FAILURES as error:
-                raise SetupError(f"mongod did not initiate the replica set {one.name}: {error}") from error
-            await _retry_setup_step(cluster, lambda: _find_primary(cluster, options, one))
+                raise SetupError(
+                    f"mongod did not initiate the replica set {replica_set.name}: {error}"
+                ) from error
+            await _retry_setup_step(cluster, lambda: _find_primary(cluster, options, replica_set))
 
         await asyncio.gather(*map(initiate_replica_set, _list_replica_sets(options)))
         if _is_sharded(options):
@@ -212,19 +216,22 @@ class MongoDB(System):
         A refusal or timeout is raised only if the operation fails on all of those processes.
         """
 
-        async def run_maintenance_on_replica_set(one: ReplicaSet) -> None:
+        async def run_maintenance_on_replica_set(replica_set: ReplicaSet) -> None:
             match operation:
                 case "step-down":
                     await _run_command(
-                        cluster, node, one.port, {"replSetStepDown": 2, "secondaryCatchUpPeriodSecs": 1}
+                        cluster,
+                        node,
+                        replica_set.port,
+                        {"replSetStepDown": 2, "secondaryCatchUpPeriodSecs": 1},
                     )
                 case "reconfiguration":
-                    await _toggle_election_priority(cluster, options, one, node)
+                    await _toggle_election_priority(cluster, options, replica_set, node)
                 case "compaction":
                     command = {"compact": "kv", "force": True}
-                    await _run_command(cluster, node, one.port, command, database="splitbrain")
+                    await _run_command(cluster, node, replica_set.port, command, database="splitbrain")
                 case "fsync":
-                    await _run_command(cluster, node, one.port, {"fsync": 1})
+                    await _run_command(cluster, node, replica_set.port, {"fsync": 1})
 
         outcomes = await asyncio.gather(
             *map(run_maintenance_on_replica_set, _list_replica_sets(options)), return_exceptions=True
@@ -373,8 +380,10 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
         await asyncio.sleep(0.2)
 
 
-async def _fetch_member_statuses(cluster: Cluster, options: Options, one: ReplicaSet) -> dict[str, Any]:
-    """Run replSetGetStatus on each running member of the replica set `one`, and return the replies by node.
+async def _fetch_member_statuses(
+    cluster: Cluster, options: Options, replica_set: ReplicaSet
+) -> dict[str, Any]:
+    """Run replSetGetStatus on each running member of `replica_set`, and return the replies by node.
 
     Members that fail, or do not respond within a second, are left out.
     """
@@ -382,45 +391,51 @@ async def _fetch_member_statuses(cluster: Cluster, options: Options, one: Replic
 
     async def fetch_status(node: str) -> None:
         with suppress(*_FAILURES):
-            statuses[node] = await _run_command(cluster, node, one.port, {"replSetGetStatus": 1}, timeout=1)
+            statuses[node] = await _run_command(
+                cluster, node, replica_set.port, {"replSetGetStatus": 1}, timeout=1
+            )
 
     await asyncio.gather(*map(fetch_status, filter(cluster.is_process_running, options.nodes)))
     return statuses
 
 
-async def _find_primary(cluster: Cluster, options: Options, one: ReplicaSet) -> str:
-    """Return the node that is the primary of the replica set `one`. Raises Refused if there is none.
+async def _find_primary(cluster: Cluster, options: Options, replica_set: ReplicaSet) -> str:
+    """Return the node that is the primary of `replica_set`. Raises Refused if there is none.
 
     If several members claim to be the primary, the one with the highest term is returned.
     """
-    statuses = await _fetch_member_statuses(cluster, options, one)
+    statuses = await _fetch_member_statuses(cluster, options, replica_set)
     primaries = [node for node, status in statuses.items() if status["myState"] == _PRIMARY]
     if not primaries:
-        raise Refused(f"{one.name} has no primary")
+        raise Refused(f"{replica_set.name} has no primary")
     return max(primaries, key=lambda node: statuses[node]["term"])
 
 
-async def _await_replication(cluster: Cluster, options: Options, one: ReplicaSet, members: int) -> None:
-    """Wait until `members` members of the replica set `one` have all of the primary's writes so far.
+async def _await_replication(
+    cluster: Cluster, options: Options, replica_set: ReplicaSet, members: int
+) -> None:
+    """Wait until `members` members of `replica_set` have all of the primary's writes so far.
 
     The writes must be on disk, unless journaling is off. Raises one of `_FAILURES` on an error or a timeout.
     """
     concern = {"w": members, "j": mongodb_settings.is_journaled(options), "wtimeout": 1000}
     note = {"appendOplogNote": 1, "data": {"from": "splitbrain"}, "writeConcern": concern}
-    await _run_command(cluster, await _find_primary(cluster, options, one), one.port, note)
+    await _run_command(cluster, await _find_primary(cluster, options, replica_set), replica_set.port, note)
 
 
-async def _toggle_election_priority(cluster: Cluster, options: Options, one: ReplicaSet, node: str) -> None:
-    """Switch the node's election priority in the replica set `one` between 1 and 2.
+async def _toggle_election_priority(
+    cluster: Cluster, options: Options, replica_set: ReplicaSet, node: str
+) -> None:
+    """Switch the node's election priority in `replica_set` between 1 and 2.
 
     A member with a higher priority than the primary takes over from it.
     """
-    primary = await _find_primary(cluster, options, one)
-    config = (await _run_command(cluster, primary, one.port, {"replSetGetConfig": 1}))["config"]
+    primary = await _find_primary(cluster, options, replica_set)
+    config = (await _run_command(cluster, primary, replica_set.port, {"replSetGetConfig": 1}))["config"]
     member = config["members"][options.nodes.index(node)]
     member["priority"] = 3 - member["priority"]
     config["version"] += 1
-    await _run_command(cluster, primary, one.port, {"replSetReconfig": config})
+    await _run_command(cluster, primary, replica_set.port, {"replSetReconfig": config})
 
 
 KNOWN = (

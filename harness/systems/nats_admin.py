@@ -90,7 +90,7 @@ class NatsAdmin:
 
     async def find_leader(self) -> str | None:
         views = await self._fetch_replicas()
-        stream = _find_stream_in_use(views)
+        stream = _find_workload_stream(views)
         named = [view[stream].leader for view in views.values() if stream in view and view[stream].leader]
         return max(named, key=named.count) if named else None
 
@@ -159,7 +159,7 @@ class NatsAdmin:
                 else self._change_and_restore_replica_count(node)
             )
             return
-        stream = _find_stream_in_use(await self._fetch_replicas())
+        stream = _find_workload_stream(await self._fetch_replicas())
         async with self._connect(node, is_admin=operation in ("meta-step-down", "reload")) as client:
             match operation:
                 case "stream-step-down":
@@ -183,7 +183,7 @@ class NatsAdmin:
 
         async def depose_leader_unless_node_leads() -> bool:
             views = await self._fetch_replicas()
-            leading = _find_leader_replica(views, _find_stream_in_use(views))
+            leading = _find_leader_replica(views, _find_workload_stream(views))
             if node in leading.followers:
                 async with self._connect(node) as client:
                     await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
@@ -242,7 +242,7 @@ class NatsAdmin:
         run configures, that number is restored first.
         """
         views = await self._fetch_replicas()
-        leading = _find_leader_replica(views, _find_stream_in_use(views))
+        leading = _find_leader_replica(views, _find_workload_stream(views))
         if len(leading.followers) + 1 < get_replica_count(self.options):
             await self._restore_replica_count(str(leading.leader), leading.stream)
             leading = _find_leader_replica(await self._fetch_replicas(), leading.stream)
@@ -325,7 +325,7 @@ def _parse_replica(detail: Mapping[str, Any], options: Options) -> StreamReplica
     )
 
 
-def _find_stream_in_use(views: Mapping[str, Mapping[str, StreamReplica]]) -> str:
+def _find_workload_stream(views: Mapping[str, Mapping[str, StreamReplica]]) -> str:
     """Return the name of the stream that the workload uses: the one with the highest sequence number."""
     every = [replica for view in views.values() for replica in view.values()]
     return max(every, key=lambda replica: replica.state["last_seq"]).stream if every else STREAM
@@ -343,5 +343,5 @@ def _find_leader_replica(views: Mapping[str, Mapping[str, StreamReplica]], strea
     return leading[0]
 
 
-def _has_redundant_replicas(leading: StreamReplica) -> bool:
-    return len(leading.followers) >= 2 and all(leading.followers.values())
+def _has_redundant_replicas(leader_replica: StreamReplica) -> bool:
+    return len(leader_replica.followers) >= 2 and all(leader_replica.followers.values())

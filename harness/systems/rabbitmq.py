@@ -223,7 +223,7 @@ class RabbitMQ(System):
         except (Refused, Indeterminate) as error:
             raise SetupError(f"the queues cannot be declared: {error}") from error
         if get_setting(options, "setup_files") == "protected":
-            await asyncio.gather(*(_sync_new_queues(cluster, node) for node in options.nodes))
+            await asyncio.gather(*(_sync_queue_metadata_to_disk(cluster, node) for node in options.nodes))
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees all others, no partition is left, and each queue has a leader."""
@@ -290,7 +290,7 @@ async def _has_node_finished_recovering(cluster: Cluster, options: Options, node
     return await _evaluate_erlang(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
 
 
-async def _sync_new_queues(cluster: Cluster, node: str) -> None:
+async def _sync_queue_metadata_to_disk(cluster: Cluster, node: str) -> None:
     """Sync the files by which a broker finds its quorum queues. See docs/found/rabbitmq-queue-config.md."""
     await _run_erlang_setup_step(cluster, node, _SYNC_TABLES, "the queues' names are not synced")
     (

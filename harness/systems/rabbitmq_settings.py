@@ -79,11 +79,11 @@ def uses_khepri(options: Options, version: str) -> bool:
     return parse_major_minor_version(version) >= (4, 0) and "partitions" not in (options.extra or {})
 
 
-def build_queue_arguments(options: Options, kind: str) -> dict[str, Any]:
-    """Return the AMQP arguments for declaring a queue of the type `kind`, such as "quorum" or "stream"."""
-    if kind == "quorum":
+def build_queue_arguments(options: Options, queue_type: str) -> dict[str, Any]:
+    """Return the AMQP arguments for declaring a queue of `queue_type`, such as "quorum" or "stream"."""
+    if queue_type == "quorum":
         return _QUORUM | _parse_queue_argument_settings(options)
-    return {"x-queue-type": "stream"} if kind == "stream" else {}
+    return {"x-queue-type": "stream"} if queue_type == "stream" else {}
 
 
 def does_queue_keep_all_messages(options: Options) -> bool:

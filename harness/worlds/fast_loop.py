@@ -53,7 +53,7 @@ class AcceleratedEventLoop(asyncio.SelectorEventLoop):
     def factor(self) -> int:
         return self._fast_selector.factor
 
-    def set_factor(self, factor: int) -> None:
+    def set_speed_factor(self, factor: int) -> None:
         """Change the speed without a jump in time."""
         self._own_anchor, self._real_anchor = self.time(), time.monotonic()
         self._fast_selector.factor = factor
@@ -79,11 +79,11 @@ def speed_up_running_loop(factor: int) -> Iterator[None]:
         return
     loop = asyncio.get_running_loop()
     assert isinstance(loop, AcceleratedEventLoop)
-    loop.set_factor(factor)
+    loop.set_speed_factor(factor)
     try:
         yield
     finally:
-        loop.set_factor(1)
+        loop.set_speed_factor(1)
 
 
 def convert_real_to_loop_seconds(real_seconds: float) -> float:

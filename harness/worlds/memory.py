@@ -126,7 +126,7 @@ class MemoryCluster(BaseCluster):
         with log.open("a") as file:
             file.write(f"started: {' '.join(argv)}\n")
         self._running.add(node)
-        self._notify_change()
+        self._notify_cluster_state_changed()
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
         self._record_exit(node, "exit status 0", expected=True)
@@ -137,11 +137,11 @@ class MemoryCluster(BaseCluster):
     async def pause(self, node: str) -> None:
         self._require_running(node)
         self._paused.add(node)
-        self._notify_change()
+        self._notify_cluster_state_changed()
 
     async def resume(self, node: str) -> None:
         self._paused.discard(node)
-        self._notify_change()
+        self._notify_cluster_state_changed()
 
     def is_process_running(self, node: str) -> bool:
         return node in self._running
@@ -153,7 +153,7 @@ class MemoryCluster(BaseCluster):
 
     async def cut(self, links: Iterable[Link]) -> None:
         self._cut = frozenset(links)
-        self._notify_change()
+        self._notify_cluster_state_changed()
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
@@ -181,9 +181,9 @@ class MemoryCluster(BaseCluster):
             self.exits.append(record)
             for callback in self._subscribers:
                 callback(record)
-            self._notify_change()
+            self._notify_cluster_state_changed()
 
-    def _notify_change(self) -> None:
+    def _notify_cluster_state_changed(self) -> None:
         self._in_majority.clear()
         self.changed.set()
         self.changed = asyncio.Event()

@@ -355,6 +355,7 @@ MOVED_NAMES = {
     "harness.worlds.sim.endpoints.Endpoints": "harness.worlds.sim.endpoints.NetworkingEventLoopBase",
     "harness.worlds.sim.hosts.Wire": "harness.worlds.sim.hosts.OneWayLink",
     "harness.worlds.sim.output.Log": "harness.worlds.sim.output.LogWriter",
+    "harness.worlds.sim.probe.Probe": "harness.worlds.sim.probe.ConformanceProgram",
     "harness.worlds.sim.process.Exited": "harness.worlds.sim.process.ProcessExited",
     "harness.worlds.sim.process.current_process": "harness.worlds.sim.process.get_current_process",
     "harness.worlds.sim.process.harness_context": "harness.worlds.sim.process.make_harness_context",

@@ -14,7 +14,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.generator import Context
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store import read_results
-from splitbrain.harness.systems.memory import MemoryKV, _SharedTable
+from splitbrain.harness.systems.memory import MemoryKV, _SharedStoreState
 from splitbrain.harness.worlds import ClusterOfExistingNodes
 from splitbrain.workloads.revisions import (
     RevisionGenerator,
@@ -33,7 +33,7 @@ def drive(monkeypatch, fault=None, burst=None):
     """Return the history of 3,000 operations on the memory system, one at a time and without waiting."""
     monkeypatch.setattr("splitbrain.workloads.revisions.PAUSE_SECONDS_MAX", 0.0)
     monkeypatch.setattr("splitbrain.workloads.revisions.WAIT_SECONDS", 0.0)
-    cluster, options = Mock(state={"table": _SharedTable()}), Mock(extra={"fault": fault})
+    cluster, options = Mock(state={"table": _SharedStoreState()}), Mock(extra={"fault": fault})
     clients = [RevisionsClient(MemoryKV(cluster, "n1", options)) for _ in range(4)]
     ops = []
 

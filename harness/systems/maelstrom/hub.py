@@ -244,13 +244,13 @@ class RelayHub:
         first, newline, log = failure.partition("\n")
         return f"{first} (if the program numbers the nodes from n0, {FIRST_N0}){newline}{log}"
 
-    def fail_all_requests(self, mistake: str) -> SetupError:
+    def fail_all_requests(self, violation: str) -> SetupError:
         """Fail all pending and future requests with a SetupError, and return that error.
 
-        `mistake` describes how a program violated Maelstrom's protocol. Only the first violation is reported,
-        because it usually repeats.
+        `violation` describes how a program violated Maelstrom's protocol. Only the first violation is
+        reported, because it usually repeats.
         """
-        self._mistake = self._mistake or mistake
+        self._mistake = self._mistake or violation
         for _, reply in self._requests.values():
             if not reply.done():
                 reply.set_exception(SetupError(self._mistake))

@@ -39,14 +39,14 @@ class RelayClock:
 
     offset: float = math.inf
 
-    def refine_offset_with_timestamp(self, at: float, now: float) -> Moment:
+    def refine_offset_with_timestamp(self, timestamp: float, now: float) -> Moment:
         """Improve the estimate of the clock's offset with one timestamp from the relay.
 
-        `at` is the timestamp, and `now` is the hub's time when it arrived. Return `(self, at)`, so that the
+        `now` is the hub's time when the timestamp arrived. Return `(self, timestamp)`, so that the
         caller can convert the timestamp later, when the estimate is better.
         """
-        self.offset = min(self.offset, now - at)
-        return self, at
+        self.offset = min(self.offset, now - timestamp)
+        return self, timestamp
 
 
 Moment = tuple[RelayClock, float]
@@ -63,9 +63,9 @@ class MessageJournal:
         self._delivered: dict[str, Moment] = {}
         self._left_out = 0
 
-    def record_send(self, id_: str, moment: Moment, sender: str, to: str, says: str) -> None:
+    def record_send(self, id_: str, moment: Moment, sender: str, to: str, summary: str) -> None:
         if len(self._sent) < MESSAGES_MAX:
-            self._sent[id_] = moment, sender, to, says
+            self._sent[id_] = moment, sender, to, summary
         else:
             self._left_out += 1
 

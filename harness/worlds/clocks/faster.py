@@ -220,7 +220,9 @@ def accelerate_own_process(speed: ClusterTimeScale) -> None:
     # Yama lets only ancestors trace a process, unless it is told otherwise. Without Yama, prctl fails.
     with suppress(OSError):
         linux.prctl(_PR_SET_PTRACER, _PR_SET_PTRACER_ANY)
-    _, error = _run_in_child(patch_and_trace_process, then=ClockSpeedUpTracer(speed).trace_until_exit)
+    _, error = _run_in_child(
+        patch_and_trace_process, after_success=ClockSpeedUpTracer(speed).trace_until_exit
+    )
     with suppress(OSError):
         linux.prctl(_PR_SET_PTRACER, 0)
     if error:
@@ -253,11 +255,14 @@ def explain_why_unavailable() -> str | None:
     return error or None
 
 
-def _run_in_child(work: Callable[[], None], then: Callable[[], None] = lambda: None) -> tuple[int, str]:
+def _run_in_child(
+    work: Callable[[], None], after_success: Callable[[], None] = lambda: None
+) -> tuple[int, str]:
     """Fork a child process, and wait until it has called `work`.
 
     Return the child's pid and the message of the exception that `work` raised, or "" if it succeeded. After a
-    success, the child closes all its file descriptors and calls `then`, for which the parent does not wait.
+    success, the child closes all its file descriptors and calls `after_success`, for which the parent does
+    not wait.
     """
     reader, writer = os.pipe()
     if (child := os.fork()) == 0:
@@ -265,7 +270,7 @@ def _run_in_child(work: Callable[[], None], then: Callable[[], None] = lambda: N
             signal.set_wakeup_fd(-1)
             work()
             os.closerange(0, os.sysconf("SC_OPEN_MAX"))
-            then()
+            after_success()
         except Exception as error:
             os.write(writer, (str(error) or type(error).__name__).encode())
         finally:

@@ -102,9 +102,9 @@ def interrupt(thread: int) -> None:
     _ptrace(_INTERRUPT, thread)
 
 
-def resume(thread: int, number: int = 0) -> None:
-    """Resume the thread, and deliver the signal `number` unless that is 0."""
-    _ptrace(_CONT, thread, 0, number)
+def resume(thread: int, signal_number: int = 0) -> None:
+    """Resume the thread, and deliver the signal `signal_number` unless that is 0."""
+    _ptrace(_CONT, thread, 0, signal_number)
 
 
 def resume_until_syscall_exit(thread: int) -> None:
@@ -142,10 +142,10 @@ def keep_stopped_while_tracing(thread: int) -> None:
     _ptrace(_LISTEN, thread)
 
 
-def detach(thread: int, number: int = 0) -> None:
-    """Detach from the thread, and deliver the signal `number` unless that is 0. A paused thread stays
+def detach(thread: int, signal_number: int = 0) -> None:
+    """Detach from the thread, and deliver the signal `signal_number` unless that is 0. A paused thread stays
     paused."""
-    _ptrace(_DETACH, thread, 0, number)
+    _ptrace(_DETACH, thread, 0, signal_number)
 
 
 def write(thread: int, address: int, data: bytes) -> None:

@@ -136,7 +136,7 @@ class SyscallWithShortenedTimeout:
         if self._signature is not None:
             self._shorten_timeout_behind_pointer(self._signature, skew_ns)
         else:
-            self._shorten_milliseconds(self._registers[ORIG_RAX])
+            self._shorten_millisecond_timeout(self._registers[ORIG_RAX])
         if self._changed:
             registers = self._registers.copy()
             for register, value in self._changed.items():
@@ -144,22 +144,23 @@ class SyscallWithShortenedTimeout:
             ptrace.set_registers(self._thread, registers)
         return bool(self._changed)
 
-    def _shorten_milliseconds(self, number: int) -> None:
-        index = _MILLISECONDS[number]
+    def _shorten_millisecond_timeout(self, syscall_number: int) -> None:
+        index = _MILLISECONDS[syscall_number]
         milliseconds = self._get_argument(index) & 0xFFFFFFFF
-        if number == _POLL:  # ppoll is finer, but would start its timeout anew after each ignored signal
+        if syscall_number == _POLL:
+            # ppoll is finer, but would start its timeout anew after each ignored signal.
             self._changed[_ARGUMENTS[index]] = self._speed.to_host_duration(milliseconds)
             return
         # Whole milliseconds are too coarse for the timers of an event loop.
-        self._point_argument_at_copy(
+        self._redirect_argument_to_stack_copy(
             index, divmod(self._speed.to_host_duration(milliseconds * _MILLISECOND), _SECOND)
         )
         self._changed[ORIG_RAX] = _EPOLL_PWAIT2
-        if number == _EPOLL_WAIT:
+        if syscall_number == _EPOLL_WAIT:
             self._changed[R8] = 0  # no signal mask
 
     def _shorten_timeout_behind_pointer(self, signature: _TimeArguments, skew_ns: int) -> None:
-        times = self._read_times(self._get_argument(signature.timeout), signature)
+        times = self._read_time_structs(self._get_argument(signature.timeout), signature)
         if times is None or (not any(times) and signature.times == 1):
             return
         shortened = [self._speed.to_host_duration(time) for time in times]
@@ -168,7 +169,7 @@ class SyscallWithShortenedTimeout:
         if clock in _WALL_CLOCKS and times[-1]:  # zero disarms a timer
             shortened[-1] = max(1, self._speed.to_host_ns(times[-1] - skew_ns))
             self.wall_deadline_ns = times[-1]
-        self._point_argument_at_copy(signature.timeout, _encode_times(shortened, signature.unit_ns))
+        self._redirect_argument_to_stack_copy(signature.timeout, _encode_times(shortened, signature.unit_ns))
 
     def _find_deadline_clock(self) -> int | None:
         """Return the clock of the call's absolute deadline, or None if its timeout is relative."""
@@ -182,7 +183,7 @@ class SyscallWithShortenedTimeout:
             return int(found[1]) if (found := re.search(r"^clockid: (\d+)", info, re.MULTILINE)) else None
         return None
 
-    def _read_times(self, address: int, signature: _TimeArguments) -> list[int] | None:
+    def _read_time_structs(self, address: int, signature: _TimeArguments) -> list[int] | None:
         """Read the timespecs or timevals at `address` in the thread's memory, as nanoseconds.
 
         `signature` gives their number and unit. Return None if the kernel would reject them as invalid.
@@ -194,7 +195,7 @@ class SyscallWithShortenedTimeout:
             return None
         return [whole * _SECOND + fraction for whole, fraction in zip(seconds, fractions, strict=True)]
 
-    def _point_argument_at_copy(self, index: int, words: Sequence[int]) -> None:
+    def _redirect_argument_to_stack_copy(self, index: int, words: Sequence[int]) -> None:
         """Make the system call's argument number `index` point to a copy of `words` on the thread's stack.
 
         The copy lies below the red zone, the area under the stack pointer that the program may still be
@@ -235,7 +236,7 @@ class SyscallWithShortenedTimeout:
             source = target
         else:
             return  # the kernel has written nothing
-        if (times := self._read_times(source, signature)) is not None:
+        if (times := self._read_time_structs(source, signature)) is not None:
             lengthened = [time * self._speed.factor for time in times]
             ptrace.poke_words(self._thread, target, _encode_times(lengthened, signature.unit_ns))
 

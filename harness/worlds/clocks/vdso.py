@@ -220,16 +220,16 @@ def patch(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale = NOR
     try:
         with ptrace.stop_process(process) as threads:
             for thread in threads:
-                if _is_at_unsafe_instruction(thread, process):
+                if _is_at_instruction_unsafe_to_patch(thread, process):
                     with ptrace.block_signals(thread, signal.SIGTRAP):
-                        while _is_at_unsafe_instruction(thread, process):
+                        while _is_at_instruction_unsafe_to_patch(thread, process):
                             ptrace.resume_until_next_stop(thread, step=True)
             write_patch(process, threads[0], skew, since_ns, speed)
     except PermissionError as error:
         raise _make_ptrace_denied_error(error) from error
 
 
-def _is_at_unsafe_instruction(thread: int, process: int) -> bool:
+def _is_at_instruction_unsafe_to_patch(thread: int, process: int) -> bool:
     """Return whether the thread has stopped at an instruction where patching the vDSO is unsafe.
 
     It is unsafe in the bytes that the patch overwrites, and in the code that reads the skew's parameters.
@@ -253,12 +253,12 @@ def write_patch(
     `thread` is any thread of the process; ptrace writes to the memory through it.
     """
     base, layout = _find_vdso(process), _read_layout()
-    ptrace.write(thread, base + layout.room, _pack_variables(skew, since_ns, speed) + CODE)
+    ptrace.write(thread, base + layout.room, _pack_skew_parameters(skew, since_ns, speed) + CODE)
     for place, jump in _build_jump_instructions().items():
         ptrace.write(thread, base + place, jump)
 
 
-def _pack_variables(skew: Skew, since_ns: int, speed: ClusterTimeScale) -> bytes:
+def _pack_skew_parameters(skew: Skew, since_ns: int, speed: ClusterTimeScale) -> bytes:
     return VARIABLES.pack(
         since_ns,
         round(skew.offset * 1e9),
@@ -276,7 +276,10 @@ def replace_skew(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScal
     `since_ns` is the time at which `skew` was applied. It must differ from that of the previous skew, because
     the patched code uses it to notice a concurrent change. Raises OSError.
     """
-    address, variables = _find_vdso(process) + _read_layout().room, _pack_variables(skew, since_ns, speed)
+    address, variables = (
+        _find_vdso(process) + _read_layout().room,
+        _pack_skew_parameters(skew, since_ns, speed),
+    )
     with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:
         os.pwrite(memory.fileno(), b"\xff" * _SINCE_BYTES, address)
         os.pwrite(memory.fileno(), variables[_SINCE_BYTES:], address + _SINCE_BYTES)
@@ -286,7 +289,7 @@ def replace_skew(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScal
 def has_skew(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale) -> bool:
     """Return whether the process's vDSO applies this skew. Raises ProcessLookupError if it has exited."""
     found = ptrace.read(process, _find_vdso(process) + _read_layout().room, VARIABLES.size)
-    return is_patched(process) and found == _pack_variables(skew, since_ns, speed)
+    return is_patched(process) and found == _pack_skew_parameters(skew, since_ns, speed)
 
 
 def unpatch(process: int) -> None:
@@ -337,9 +340,11 @@ def read_time(process: int) -> tuple[int, int]:
     return seconds * 1_000_000_000 + nanoseconds, (before_ns + after_ns) // 2
 
 
-def _inject_syscall(thread: int, number: int, *arguments: int) -> int:
+def _inject_syscall(thread: int, syscall_number: int, *arguments: int) -> int:
     where = dict(zip((RDI, RSI, RDX, R10, R8, R9), arguments, strict=False))
-    _update_registers(thread, {RIP: _find_vdso(thread) + _read_layout().syscall, RAX: number, **where})
+    _update_registers(
+        thread, {RIP: _find_vdso(thread) + _read_layout().syscall, RAX: syscall_number, **where}
+    )
     ptrace.resume_until_next_stop(thread, step=True)
     return ptrace.get_registers(thread)[RAX]
 

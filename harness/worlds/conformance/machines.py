@@ -192,14 +192,14 @@ async def clock_drift_accumulates_over_time(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     for drift in (0.5, -0.5):
         await probes.cluster.set_clock("n1", Skew(drift=drift))
-        (began, before), (others_began, others_before) = await _read_clocks(probes)
+        (began, before), (others_began, others_before) = await _read_node_clocks(probes)
         await asyncio.sleep(suite.SILENCE_SECONDS)
-        (ended, after), (others_ended, others_after) = await _read_clocks(probes)
+        (ended, after), (others_ended, others_after) = await _read_node_clocks(probes)
         assert abs(after - before - (1 + drift) * (ended - began)) < 0.1 * suite.SILENCE_SECONDS
         assert abs(others_after - others_before - (others_ended - others_began)) < 0.1 * suite.SILENCE_SECONDS
 
 
-async def _read_clocks(probes: ProbeClient) -> list[list[float]]:
+async def _read_node_clocks(probes: ProbeClient) -> list[list[float]]:
     """Read the clocks of nodes n1 and n2, and return a [monotonic time, wall time] pair for each."""
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
@@ -212,7 +212,7 @@ async def a_strobe_alternates_between_true_and_shifted_time(probes: ProbeClient)
     seen: set[int] = set()
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
         while seen != {0, 1}:
-            (_, wall), (_, true) = await _read_clocks(probes)
+            (_, wall), (_, true) = await _read_node_clocks(probes)
             seen.add(round((wall - true) / 100.0))
             await asyncio.sleep(0.003)
 

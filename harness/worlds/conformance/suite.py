@@ -358,19 +358,19 @@ class ProbeClient:
             others = [self.cluster.address(b) for b in nodes if a != b]
             await asyncio.gather(*(self.ask(a, "send", address, tag + a, 5) for address in others))
 
-        async def find_links_with_arrivals() -> set[Link]:
+        async def find_links_that_delivered_datagrams() -> set[Link]:
             counts = await asyncio.gather(*(self.ask(node, "received") for node in nodes))
             received = dict(zip(nodes, counts, strict=True))
             return {(a, b) for a in nodes for b in nodes if received[b].get(tag + a)}
 
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
         while (
-            not await find_links_with_arrivals() >= set(at_least)
+            not await find_links_that_delivered_datagrams() >= set(at_least)
             and asyncio.get_running_loop().time() < deadline
         ):
             pass
         await asyncio.sleep(SILENCE_SECONDS)
-        return await find_links_with_arrivals()
+        return await find_links_that_delivered_datagrams()
 
     async def assert_only_links_work(self, links: Collection[Link]) -> None:
         """Assert that datagrams arrive on these links and on no other."""
@@ -401,13 +401,13 @@ async def await_and_discard(attempt: Awaitable[Any]) -> None:
 
 
 async def assert_raises(
-    kind: type[BaseException] | tuple[type[BaseException], ...], attempt: Awaitable[Any]
+    error_type: type[BaseException] | tuple[type[BaseException], ...], attempt: Awaitable[Any]
 ) -> None:
     try:
         await attempt
-    except kind:
+    except error_type:
         return
-    raise AssertionError(f"no {kind} was raised")
+    raise AssertionError(f"no {error_type} was raised")
 
 
 async def assert_closed(reader: asyncio.StreamReader) -> None:

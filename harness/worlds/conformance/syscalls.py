@@ -17,7 +17,9 @@ _ENDLESS_SECONDS = 600.0
 
 @check("write trap")
 async def a_held_write_blocks_only_its_thread_and_is_made_afterwards(probes: ProbeClient) -> None:
-    async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
+    async with _append_while_fault_holds_write(
+        probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
+    ) as response:
         assert await probes.ask("n1", "write", "other ") is None
         assert await probes.ask("n1", "read") == "other " and not response.done()
         outcome = await _get_cluster(probes).disarm_syscall_fault("n1")
@@ -39,7 +41,9 @@ async def a_hold_ends_after_its_time(probes: ProbeClient) -> None:
 
 @check("write trap")
 async def a_kill_after_a_hold_loses_the_held_write(probes: ProbeClient) -> None:
-    async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold-kill", _ENDLESS_SECONDS)):
+    async with _append_while_fault_holds_write(
+        probes, SyscallFault("write", "kept", 1, "hold-kill", _ENDLESS_SECONDS)
+    ):
         assert await probes.ask("n1", "pid"), "the other threads must run on"
         outcome = await _get_cluster(probes).disarm_syscall_fault("n1")
     assert outcome is not None and outcome["killed"]
@@ -99,7 +103,9 @@ async def disarming_or_a_kill_removes_a_syscall_fault(probes: ProbeClient) -> No
 
 @check("write trap", "pause")
 async def a_node_with_a_held_call_can_be_paused(probes: ProbeClient) -> None:
-    async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
+    async with _append_while_fault_holds_write(
+        probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
+    ) as response:
         await probes.cluster.pause("n1")
         async with _send_request(probes, "pid") as pid:
             done, _ = await asyncio.wait([pid], timeout=suite.SILENCE_SECONDS)
@@ -111,7 +117,9 @@ async def a_node_with_a_held_call_can_be_paused(probes: ProbeClient) -> None:
 
 @check("write trap", "clock offset")
 async def the_clock_of_a_node_with_a_syscall_fault_can_be_skewed(probes: ProbeClient) -> None:
-    async with _hold_append(probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)) as response:
+    async with _append_while_fault_holds_write(
+        probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
+    ) as response:
         await probes.cluster.set_clock("n1", Skew(offset=1000.0))
         assert await response is None
     await probes.cluster.kill("n1")
@@ -128,7 +136,9 @@ def _get_cluster(probes: ProbeClient) -> SyscallFaultCluster:
 
 
 @asynccontextmanager
-async def _hold_append(probes: ProbeClient, fault: SyscallFault) -> AsyncIterator[asyncio.Future[Any]]:
+async def _append_while_fault_holds_write(
+    probes: ProbeClient, fault: SyscallFault
+) -> AsyncIterator[asyncio.Future[Any]]:
     """Arm `fault` on node n1, and make n1 append the text "held" to a file.
 
     The block is entered once the fault is delaying that write. It receives the future of n1's response.

@@ -202,7 +202,7 @@ class FileSystem:
         directory, name, _ = self._parse_directory_entry(request)
         return self._find_entry(directory, name)[1]
 
-    def _record_creation(
+    def _finish_creating_file(
         self, request: Request, directory: _File, name: str, path: str
     ) -> tuple[_File, bytes]:
         """Record how to undo the creation of a new file or directory, and make the requesting user its owner.
@@ -226,17 +226,17 @@ class FileSystem:
     def _make_symlink(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request)
         os.symlink(_decode_name(request.body, len(os.fsencode(name)) + 1), path)
-        return self._record_creation(request, directory, name, path)[1]
+        return self._finish_creating_file(request, directory, name, path)[1]
 
     def _handle_mknod(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 16)
         os.mknod(path, *_MAKE.unpack_from(request.body))
-        return self._record_creation(request, directory, name, path)[1]
+        return self._finish_creating_file(request, directory, name, path)[1]
 
     def _make_directory(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 8)
         os.mkdir(path, *_MAKE.unpack_from(request.body))
-        return self._record_creation(request, directory, name, path)[1]
+        return self._finish_creating_file(request, directory, name, path)[1]
 
     def _make_hard_link(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, _LINK.size)
@@ -358,7 +358,7 @@ class FileSystem:
         directory, name, path = self._parse_directory_entry(request, 16)
         (mode,) = _CREATE.unpack_from(request.body)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
-        file, entry = self._record_creation(request, directory, name, path)
+        file, entry = self._finish_creating_file(request, directory, name, path)
         return entry + self._open_file(request._replace(inode=file.number))
 
     def _close_file(self, request: Request) -> bytes:

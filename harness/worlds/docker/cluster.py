@@ -163,14 +163,16 @@ class Docker(metaclass=KeepsOldNames):
                 )
             return _probed[engine.url]
 
-    def _probe_fault_support(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
+    def _probe_fault_support(
+        self, engine: Engine, test_name: str, rights: Mapping[str, Sequence[str]]
+    ) -> Any:
         """Test which faults the Docker engine's machine supports, and return the test's decoded JSON output.
 
-        `what` selects the test: "disks" for disk faults, or "probe" for the others. The test runs in a
+        `test_name` selects the test: "disks" for disk faults, or "probe" for the others. The test runs in a
         temporary container, and `rights` has the Docker host options that give this container its privileges.
         """
         own = images.build_default_image(engine, self.tell)
-        command, host = own.build_module_command("hub", what), {"network_mode": "none", **rights}
+        command, host = own.build_module_command("hub", test_name), {"network_mode": "none", **rights}
         hub = engine.start_container(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
         try:
             return json.loads(hub.read_line())

@@ -21,12 +21,12 @@ _WIDTH = 40
 one."""
 
 
-def decode_container_start_time(noted: bytes) -> str:
-    """Decode the container's start time from the contents of a `FaultRecordFile`. Return "" if empty."""
-    return noted.decode().rstrip()
+def decode_container_start_time(file_content: bytes) -> str:
+    """Decode the container's start time from a `ContainerFaultMarkerFile`. Return "" if empty."""
+    return file_content.decode().rstrip()
 
 
-class FaultRecordFile:
+class ContainerFaultMarkerFile:
     """A file that marks a container as killed or paused by a fault, so that the fault can be undone later.
 
     The file holds the container's start time. The constructor blocks until it has an exclusive lock on it.

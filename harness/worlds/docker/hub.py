@@ -175,7 +175,7 @@ def _serve_then_undo_container_faults(
 def _undo_container_fault(engine: LocalEngine, container: str) -> bool:
     """Undo the container's recorded fault. Return whether that succeeded or the container no longer
     exists."""
-    note = faults.FaultRecordFile(container)
+    note = faults.ContainerFaultMarkerFile(container)
     try:
         if started := note.read():
             faults.undo_container_fault(engine, container, started)

@@ -130,26 +130,28 @@ def build_image_with_packages(
     return replace(base, name=name)
 
 
-def extend_user_image(engine: Engine, base: Image, wanted: str, report: Callable[[str], None]) -> Image:
-    """Return a copy of the user's image `wanted`, with Python and splitbrain added to it.
+def extend_user_image(engine: Engine, base: Image, user_image: str, report: Callable[[str], None]) -> Image:
+    """Return a copy of `user_image`, with Python and splitbrain added to it.
 
-    `wanted` is an image name, or the path of a Dockerfile or its directory. The added files are copied from
-    the default image `base` to the directory `bundle.PREFIX`.
+    `user_image` is an image name, or the path of a Dockerfile or its directory. The added files are copied
+    from the default image `base` to the directory `bundle.PREFIX`.
     """
-    path = Path(wanted)
+    path = Path(user_image)
     if path.is_dir() and (path / "Dockerfile").exists():
         path = path / "Dockerfile"
     if path.is_file():
-        wanted = _build_dockerfile(engine, path, report)
-    elif wanted.startswith(("/", ".")) or path.name.startswith("Dockerfile"):
-        raise SetupError(f"--image={wanted}: there is no such file")
-    elif not engine.has_image(wanted):
-        report(f"getting the image {wanted}")
-        engine.pull(wanted, _make_throttled_reporter(_PROGRESS_SECONDS, report))
-    attributes = engine.inspect_image(wanted)
+        user_image = _build_dockerfile(engine, path, report)
+    elif user_image.startswith(("/", ".")) or path.name.startswith("Dockerfile"):
+        raise SetupError(f"--image={user_image}: there is no such file")
+    elif not engine.has_image(user_image):
+        report(f"getting the image {user_image}")
+        engine.pull(user_image, _make_throttled_reporter(_PROGRESS_SECONDS, report))
+    attributes = engine.inspect_image(user_image)
     name = f"{_FOREIGN}:{attributes['Id'].removeprefix('sha256:')[:12]}-{base.name.partition(':')[2]}"
     if not engine.has_image(name):
-        dockerfile = f"FROM {base.name} AS machine\nFROM {wanted}\nCOPY --from=machine / {bundle.PREFIX}/\n"
+        dockerfile = (
+            f"FROM {base.name} AS machine\nFROM {user_image}\nCOPY --from=machine / {bundle.PREFIX}/\n"
+        )
         with tempfile.TemporaryFile() as context:
             with tarfile.open(fileobj=context, mode="w") as tar:
                 _add_text_file(tar, "Dockerfile", dockerfile)

@@ -151,20 +151,22 @@ class ContainerCluster(DiskFaultCluster):
         await self._send_request_to_hub({"op": "shape", "shapes": encoded})
 
     async def _reset_connections(
-        self, node: str, peers: Sequence[str], spared: Sequence[int]
+        self, node: str, peers: Sequence[str], exempt_ports: Sequence[int]
     ) -> Sequence[Connection]:
         return await run_on_thread(
-            self._reset_connections_from_sidecar, node, json.dumps({"peers": peers, "spared": spared})
+            self._reset_connections_from_sidecar, node, json.dumps({"peers": peers, "spared": exempt_ports})
         )
 
-    def _reset_connections_from_sidecar(self, node: str, order: str) -> Sequence[Connection]:
+    def _reset_connections_from_sidecar(self, node: str, reset_argument: str) -> Sequence[Connection]:
         """Reset some of the node's TCP connections, and return those connections.
 
         A temporary container that shares the node's network does this, because the node's own container lacks
-        the NET_ADMIN capability. It runs the program `links.reset` with the argument `order`, which selects
-        the connections.
+        the NET_ADMIN capability. It runs the program `links.reset` with the argument `reset_argument`, which
+        selects the connections.
         """
-        command = self._own.build_module_command("reset", order, package="splitbrain.harness.worlds.links")
+        command = self._own.build_module_command(
+            "reset", reset_argument, package="splitbrain.harness.worlds.links"
+        )
         host = {"network_mode": f"container:{self.get_container_name(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
         attached = self._start_and_attach(role, self._own.name, command, host=host)
@@ -218,29 +220,29 @@ class ContainerCluster(DiskFaultCluster):
             raise OSError(int(answer), os.strerror(int(answer)))
         return stream.open_relay_socket()
 
-    async def _start_client_host(self, at: str | None) -> ClientHost:
-        attached = await run_on_thread(self._start_client_container, at)
+    async def _start_client_host(self, at_node: str | None) -> ClientHost:
+        attached = await run_on_thread(self._start_client_container, at_node)
         return await ClientHost.from_socket(attached.open_relay_socket(), self._directory / "clients.log")
 
     def _get_extra_hosts_entries(self) -> dict[str, str]:
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""
         return {}
 
-    def _start_client_container(self, at: str | None) -> AttachedStreams:
+    def _start_client_container(self, at_node: str | None) -> AttachedStreams:
         """Start the container in which clients run.
 
         It mounts this machine's libraries, since a client may import any of them.
         """
-        role = "clients" if at is None else f"clients-at-{at}"
+        role = "clients" if at_node is None else f"clients-at-{at_node}"
         if role in self._attached:  # an earlier one has exited; its name is free once it is removed
             self._engine.await_removal(self._attached[role].container)
-        if at is None:
+        if at_node is None:
             host: dict[str, Any] = {
                 "network_mode": self._network,
                 "extra_hosts": self._get_extra_hosts_entries(),
             }
         else:
-            host = {"network_mode": f"container:{self.get_container_name(at)}"}
+            host = {"network_mode": f"container:{self.get_container_name(at_node)}"}
         # Mounting the run's directory fails on a remote engine, whose /usr would be the wrong one.
         host["mounts"] = [
             {"Type": "bind", "Source": path, "Target": path, "ReadOnly": True}

@@ -62,11 +62,11 @@ def _copy_stdin_to_socket(sock: socket.socket) -> None:
     sock.shutdown(socket.SHUT_WR)
 
 
-def _copy_socket_to_output(sock: socket.socket, outlet: int) -> None:
+def _copy_socket_to_output(sock: socket.socket, output_fd: int) -> None:
     try:
         while data := sock.recv(_CHUNK_BYTES):
             while data:
-                data = data[os.write(outlet, data) :]
+                data = data[os.write(output_fd, data) :]
     except OSError:
         pass  # reset, or the harness has stopped reading
 

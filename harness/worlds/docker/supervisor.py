@@ -27,7 +27,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds.docker.faults import FaultRecordFile
+from splitbrain.harness.worlds.docker.faults import ContainerFaultMarkerFile
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.node import framing
 
@@ -46,7 +46,7 @@ class RequestRejected(Exception):
 
 def main() -> None:
     container = sys.argv[1]
-    note = FaultRecordFile(container)
+    note = ContainerFaultMarkerFile(container)
     framing.serve(None, lambda control: serve(control, _ContainerSupervisor(container, note, control)))
 
 
@@ -68,7 +68,7 @@ def serve(control: socket.socket, container: _ContainerSupervisor) -> NoReturn:
 
 
 class _ContainerSupervisor:
-    def __init__(self, name: str, note: FaultRecordFile, control: socket.socket) -> None:
+    def __init__(self, name: str, note: ContainerFaultMarkerFile, control: socket.socket) -> None:
         self._name = name
         self._note = note
         self._control = control
@@ -120,7 +120,7 @@ class _ContainerSupervisor:
 
     # --- The container's main process
 
-    def _start_container(self, number: int, log: int) -> None:
+    def _start_container(self, process_id: int, log: int) -> None:
         state = self._inspect_state()
         if self._asked and state["Running"]:
             raise RequestRejected(
@@ -132,7 +132,7 @@ class _ContainerSupervisor:
         self._note.clear()
         self._asked = False
         container, end = self._engine.inspect_container(self._name), self._engine.watch_for_exit(self._name)
-        life = (number, os.dup(log), container, end)
+        life = (process_id, os.dup(log), container, end)
         self._follower = threading.Thread(target=self._copy_logs_until_exit, args=life, daemon=True)
         self._follower.start()
 
@@ -149,7 +149,9 @@ class _ContainerSupervisor:
                 raise
             self._asked = False  # it has just exited by itself
 
-    def _copy_logs_until_exit(self, number: int, log: int, container: Any, end: Callable[[], int]) -> None:
+    def _copy_logs_until_exit(
+        self, process_id: int, log: int, container: Any, end: Callable[[], int]
+    ) -> None:
         try:
             terminal = container["Config"]["Tty"]
             for data in self._engine.stream_logs(self._name, terminal=terminal, since=self._ended_at):
@@ -161,7 +163,7 @@ class _ContainerSupervisor:
         os.close(log)
         # Record crashes too: the container was running when it was adopted, so it must be restarted.
         self._note.write(container["State"]["StartedAt"])
-        self._report_exit(number, status, self._asked)
+        self._report_exit(process_id, status, self._asked)
 
     def _await_exit_status(self, end: Callable[[], int]) -> int:
         """Wait for the container to exit, and return its exit status.
@@ -192,7 +194,7 @@ class _ContainerSupervisor:
                 raise
             # A paused or stopped container runs nothing. Report that as `ssh` would, not as a caller's error.
             _write_all(fds[1], f"{error}\n".encode())
-            self._report_exit(request["id"], _UNREACHABLE, asked=False)
+            self._report_exit(request["id"], _UNREACHABLE, was_requested=False)
             return
         while not (state := self._engine.exec_inspect(exec_id))["Pid"] and state["ExitCode"] is None:
             time.sleep(_POLL_SECONDS)
@@ -206,27 +208,29 @@ class _ContainerSupervisor:
             daemon=True,
         ).start()
 
-    def _kill_command(self, number: int) -> None:
+    def _kill_command(self, process_id: int) -> None:
         try:
-            if (pid := self._commands.get(number)) is not None:
+            if (pid := self._commands.get(process_id)) is not None:
                 os.killpg(pid, signal.SIGKILL)
         except ProcessLookupError:
             pass  # it has just exited
 
     def _copy_command_output_until_exit(
-        self, number: int, exec_id: str, output: Iterator[tuple[int, bytes]], outlets: dict[int, int]
+        self, process_id: int, exec_id: str, output: Iterator[tuple[int, bytes]], output_fds: dict[int, int]
     ) -> None:
         for stream, data in output:
-            _write_all(outlets[stream], data)
+            _write_all(output_fds[stream], data)
         while (status := self._engine.exec_inspect(exec_id)["ExitCode"]) is None:
             time.sleep(_POLL_SECONDS)
-        for outlet in outlets.values():
+        for outlet in output_fds.values():
             os.close(outlet)
-        del self._commands[number]
-        self._report_exit(number, status, asked=False)
+        del self._commands[process_id]
+        self._report_exit(process_id, status, was_requested=False)
 
-    def _report_exit(self, number: int, status: int, asked: bool) -> None:
-        self.send({"ended": number, "status": _to_wait_status(status), "asked": asked, "left": []})
+    def _report_exit(self, process_id: int, status: int, was_requested: bool) -> None:
+        self.send(
+            {"ended": process_id, "status": _to_wait_status(status), "asked": was_requested, "left": []}
+        )
 
 
 def _to_wait_status(status: int) -> int:

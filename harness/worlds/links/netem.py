@@ -173,12 +173,12 @@ def _format_netem_arguments(shape: Shape) -> str:
     return f"limit {limit} {arguments}"
 
 
-def _format_delay_table_name(late: float) -> str:
+def _format_delay_table_name(delayed_fraction: float) -> str:
     """Return the file name of a netem delay distribution table.
 
-    `late` is the fraction of packets that the table delays.
+    `delayed_fraction` is the fraction of packets that the table delays.
     """
-    return f"late{round(late * _TABLE_ENTRIES)}"
+    return f"late{round(delayed_fraction * _TABLE_ENTRIES)}"
 
 
 def _run_tc(commands: Sequence[str]) -> None:

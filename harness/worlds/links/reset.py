@@ -110,9 +110,11 @@ def _destroy_socket(kernel: socket.socket, family: int, socket_id: bytes) -> boo
     return True
 
 
-def _send_request(kernel: socket.socket, kind: int, flags: int, family: int, socket_id: bytes) -> None:
+def _send_request(
+    kernel: socket.socket, message_type: int, flags: int, family: int, socket_id: bytes
+) -> None:
     body = _ASKED.pack(family, socket.IPPROTO_TCP, 0, _OPEN_STATES) + socket_id
-    kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 0, 0) + body)
+    kernel.send(_HEADER.pack(_HEADER.size + len(body), message_type, _REQUEST | flags, 0, 0) + body)
 
 
 def _raise_on_error(response: bytes) -> None:

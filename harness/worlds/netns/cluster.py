@@ -334,10 +334,10 @@ class NetnsCluster(DiskFaultCluster):
         self._transports.add(transport)
         return transport, protocol
 
-    async def _start_client_host(self, at: str | None) -> ClientHost:
+    async def _start_client_host(self, at_node: str | None) -> ClientHost:
         request = {
             "op": "clients",
-            "at": None if at is None else self._index[at],
+            "at": None if at_node is None else self._index[at_node],
             "argv": [sys.executable, "-P", "-m", client_proxy.MODULE],
             "env": _build_hub_environment(),
         }

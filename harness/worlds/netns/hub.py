@@ -354,13 +354,13 @@ class Hub:
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
 
     def spawn_client_host(
-        self, at: int | None, argv: Sequence[str], env: Mapping[str, str], fds: Sequence[int]
+        self, node_number: int | None, argv: Sequence[str], env: Mapping[str, str], fds: Sequence[int]
     ) -> None:
         """Start the process in which clients run.
 
-        It uses the network of node number `at`, or the hub's if `at` is None. `fds` are the process's socket
-        to the harness and its log file. The process is outside every node's pid namespace, so that killing or
-        pausing a node does not affect it.
+        It uses the network of node `node_number`, or the hub's if `node_number` is None. `fds` are the
+        process's socket to the harness and its log file. The process is outside every node's pid namespace,
+        so that killing or pausing a node does not affect it.
         """
         sock, log = fds
         actions = [
@@ -368,7 +368,9 @@ class Hub:
             (os.POSIX_SPAWN_DUP2, log, 2),
             (os.POSIX_SPAWN_DUP2, sock, 3),
         ]
-        with _enter_network_namespace("/proc/self/ns/net" if at is None else self._networks[at]):
+        with _enter_network_namespace(
+            "/proc/self/ns/net" if node_number is None else self._networks[node_number]
+        ):
             linux.spawn_detached(
                 [*argv, "3"],
                 env,

@@ -96,11 +96,11 @@ class _ClientRegistry:
             case ("cancel", call) if call in self._calls:
                 self._calls[call].cancel()
 
-    def _start_call(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
-        task = self._calls[call] = asyncio.create_task(self._await_and_send_result(call, work))
-        task.add_done_callback(lambda _: self._calls.pop(call))
+    def _start_call(self, call_id: int, work: Coroutine[Any, Any, Any]) -> None:
+        task = self._calls[call_id] = asyncio.create_task(self._await_and_send_result(call_id, work))
+        task.add_done_callback(lambda _: self._calls.pop(call_id))
 
-    async def _await_and_send_result(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
+    async def _await_and_send_result(self, call_id: int, work: Coroutine[Any, Any, Any]) -> None:
         try:
             answer = pickle.dumps(("ok", await work))
         except Refused as error:
@@ -111,12 +111,12 @@ class _ClientRegistry:
         except (Exception, SystemExit) as error:  # some libraries exit
             answer = pickle.dumps(("failed", describe_exception(error)))
         length = CALL_BYTES + len(answer)
-        self._writer.write(length.to_bytes(LENGTH_BYTES) + call.to_bytes(CALL_BYTES) + answer)
+        self._writer.write(length.to_bytes(LENGTH_BYTES) + call_id.to_bytes(CALL_BYTES) + answer)
 
-    async def _create_client(self, number: int, pickled: bytes) -> list[str]:
+    async def _create_client(self, client_id: int, pickled: bytes) -> list[str]:
         """Create a client from a pickled (factory, arguments) pair, and return its public method names.
 
-        Later requests refer to the client by `number`.
+        Later requests refer to the client by `client_id`.
         """
         factory, arguments = pickle.loads(pickled)
         if _is_async_factory(factory):
@@ -127,7 +127,7 @@ class _ClientRegistry:
             await self._slots.acquire()
             thread = _WorkerThread()
             made = thread.submit(partial(factory, *arguments))
-            watch = asyncio.create_task(self._release_semaphore_after_constructor(thread, made))
+            watch = asyncio.create_task(self._release_cpu_slot_when_constructor_idles(thread, made))
             self._watched.add(watch)
             watch.add_done_callback(self._watched.discard)
             try:
@@ -135,44 +135,44 @@ class _ClientRegistry:
             except BaseException:  # the call was cancelled, or the factory raised
                 made.add_done_callback(partial(_clean_up_cancelled_client_creation, thread))
                 raise
-            self._threads[number] = thread
-        self._clients[number] = client
+            self._threads[client_id] = thread
+        self._clients[client_id] = client
         kind = type(client)
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
-    async def _release_semaphore_after_constructor(
-        self, thread: _WorkerThread, made: asyncio.Future[Any]
+    async def _release_cpu_slot_when_constructor_idles(
+        self, thread: _WorkerThread, client_future: asyncio.Future[Any]
     ) -> None:
         """Wait until a client's constructor has finished or stopped using the CPU, then let another one
         start.
 
         A semaphore limits how many constructors use the CPU at a time, and this method releases it. `thread`
-        runs the constructor, and `made` is the future of its result.
+        runs the constructor, and `client_future` is the future of its result.
         """
         before = -1.0
         try:
-            # The thread may have ended once `made` is done, so that check comes first.
-            while not made.done() and (ran := thread.read_cpu_seconds()) > before:
+            # The thread may have ended once `client_future` is done, so that check comes first.
+            while not client_future.done() and (ran := thread.read_cpu_seconds()) > before:
                 before = ran
-                await asyncio.wait([made], timeout=_IDLE_SECONDS)
+                await asyncio.wait([client_future], timeout=_IDLE_SECONDS)
         finally:
             self._slots.release()
 
-    async def _call_client_method(self, number: int, method: str, arguments: Any, keywords: Any) -> Any:
-        function = partial(getattr(self._clients[number], method), *arguments, **keywords)
-        thread = self._threads.get(number)
+    async def _call_client_method(self, client_id: int, method: str, arguments: Any, keywords: Any) -> Any:
+        function = partial(getattr(self._clients[client_id], method), *arguments, **keywords)
+        thread = self._threads.get(client_id)
         if thread is None or inspect.iscoroutinefunction(function.func):
             result = function()
         else:
             result = await thread.submit(function)
         return await result if inspect.isawaitable(result) else result
 
-    async def _close_client(self, number: int) -> None:
+    async def _close_client(self, client_id: int) -> None:
         """Close the client with this number, on the thread or event loop on which it runs.
 
         If its thread is busy with a call, the `close` is queued behind that call, and is not awaited.
         """
-        client, thread = self._clients.pop(number, None), self._threads.pop(number, None)
+        client, thread = self._clients.pop(client_id, None), self._threads.pop(client_id, None)
         close = getattr(client, "close", None)
         try:
             if thread is not None and thread.is_busy:
@@ -195,11 +195,11 @@ async def _set_speed(speed: ClusterTimeScale) -> None:
     sys.setswitchinterval(sys.getswitchinterval() * speed.factor)  # each wait for the GIL is a traced call
 
 
-def _clean_up_cancelled_client_creation(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
+def _clean_up_cancelled_client_creation(thread: _WorkerThread, client_future: asyncio.Future[Any]) -> None:
     """Clean up after a client's creation was cancelled: stop its thread, and close the client if it
     exists."""
-    if not made.cancelled() and made.exception() is None:
-        _close_client_on_thread(thread, made.result())
+    if not client_future.cancelled() and client_future.exception() is None:
+        _close_client_on_thread(thread, client_future.result())
     thread.stop()
 
 

@@ -175,7 +175,7 @@ class _InitProcess:
         )
         self._fast_clock: ClockSpeedUpTracer | None = None  # the same object, at a higher speed
         self._syscalls: SyscallSupervisor | None = None  # created by the first request that needs it
-        self._limiter = resources.ResourceLimiter(self._signal_all)
+        self._limiter = resources.ResourceLimiter(self._signal_all_processes)
 
     @property
     def next_tick_ms(self) -> int | None:
@@ -202,7 +202,7 @@ class _InitProcess:
     def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
         if self._syscalls is not None and request["op"] in ("pause", "clock", "time"):
-            self._syscalls.release_held_call_or_kill()
+            self._syscalls.release_held_call_or_kill_node()
         # Reap first, so that earlier exits are not attributed to this request.
         self.reap_children()
         match request["op"]:
@@ -219,15 +219,15 @@ class _InitProcess:
                     self._expected_exits.add(pid)
                     os.killpg(pid, signal.SIGKILL)
             case "kill":
-                self._kill_all()
+                self._kill_all_processes()
             case "pause":
                 self._limiter.paused = True
-                self._signal_all(signal.SIGSTOP)
+                self._signal_all_processes(signal.SIGSTOP)
                 # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With
                 # the signal pending, such a thread stops before it returns to user space.
                 self._await_thread_states("stopped", lambda state: state in "TtZXD")
             case "resume":
-                self._signal_all(signal.SIGCONT)
+                self._signal_all_processes(signal.SIGCONT)
                 self._await_thread_states("running", lambda state: state not in "T")
                 self._limiter.paused = False
             case "starve":
@@ -274,7 +274,7 @@ class _InitProcess:
 
     def _spawn_process(self, request: dict[str, Any], fds: list[int]) -> None:
         if request["alone"]:
-            self._kill_all()
+            self._kill_all_processes()
         watch = request.get("watch")
         followed = self._clock is not None and self._clock.is_tracing
         serves = self._faults is not None and self._faults.has_disk
@@ -382,10 +382,10 @@ class _InitProcess:
         if self._fast_clock is not None:
             self._fast_clock.resume_stopped_threads()
         if self._syscalls is not None and self._syscalls.has_killed_node:
-            self._kill_all()
-            self._syscalls.clear_has_killed_node()
+            self._kill_all_processes()
+            self._syscalls.reset_node_killed_flag()
         if self._faults is not None and self._faults.has_no_power:
-            self._kill_all()
+            self._kill_all_processes()
             for step in ("abort", "lose"):
                 self._faults.handle_request({"op": step})
 
@@ -424,7 +424,7 @@ class _InitProcess:
                 names.setdefault(pid, thread.partition(" ")[2])  # later threads may have names of their own
         return sorted(set(names.values()))
 
-    def _signal_all(self, signum: signal.Signals) -> None:
+    def _signal_all_processes(self, signum: signal.Signals) -> None:
         if os.getpid() != 1:
             raise RequestRejected(
                 "this process has no pid namespace of its own: it would signal the whole machine"
@@ -434,14 +434,14 @@ class _InitProcess:
         except ProcessLookupError:
             pass  # no process to signal
 
-    def _kill_all(self) -> None:
+    def _kill_all_processes(self) -> None:
         self._expected_exits.update(self._ids)
-        self._signal_all(signal.SIGKILL)
+        self._signal_all_processes(signal.SIGKILL)
         # Orphans are reparented to the init, so when it has no children, the node has no processes.
         while self._reap_one_child(0):
             pass
         self._limiter = resources.ResourceLimiter(
-            self._signal_all
+            self._signal_all_processes
         )  # limits and a pause end with the processes
 
 

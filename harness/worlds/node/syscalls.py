@@ -175,11 +175,11 @@ class SyscallSupervisor:
 
     @property
     def has_killed_node(self) -> bool:
-        """Whether the fault has killed the node, and `clear_has_killed_node` has not been called since."""
+        """Whether the fault has killed the node, and `reset_node_killed_flag` has not been called since."""
         with self._lock:
             return self._has_killed
 
-    def clear_has_killed_node(self) -> None:
+    def reset_node_killed_flag(self) -> None:
         with self._lock:
             self._has_killed = False
 
@@ -201,7 +201,7 @@ class SyscallSupervisor:
             self._fault = None
             return self._outcome
 
-    def release_held_call_or_kill(self) -> None:
+    def release_held_call_or_kill_node(self) -> None:
         """End the delay of the system call that a fault is holding back, if there is one.
 
         The call proceeds, unless the fault's action is `hold-kill`, which kills the node instead. Use this
@@ -232,7 +232,7 @@ class SyscallSupervisor:
         if (held := self._held) is not None:
             timeout_ms = (held.since + held.fault.hold - time.monotonic()) * 1000
             if timeout_ms <= 0:
-                self.release_held_call_or_kill()
+                self.release_held_call_or_kill_node()
                 return
         for fd, events in poll.poll(timeout_ms):
             if fd == self._from_children.fileno():

@@ -78,7 +78,7 @@ class RealCluster(ABC):
     ) -> None:
         log = os.open(self.get_log_path(node), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
-            await self._hosts[node].start(argv, env, log, user, self._watched_calls)
+            await self._hosts[node].start(argv, env, log, user, self._intercepted_syscalls)
         finally:
             os.close(log)
         if self._log_timer is None:
@@ -177,7 +177,7 @@ class RealCluster(ABC):
     # --- Faults at system calls
 
     @property
-    def _watched_calls(self) -> list[str]:
+    def _intercepted_syscalls(self) -> list[str]:
         return [call for call, capability in CAPABILITY_BY_CALL.items() if capability in self.capabilities]
 
     async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
@@ -185,11 +185,13 @@ class RealCluster(ABC):
         return [FileCallCount(*count) for count in counts]
 
     async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
-        if fault.call not in self._watched_calls:
+        if fault.call not in self._intercepted_syscalls:
             raise make_unsupported_error(self, CAPABILITY_BY_CALL[fault.call])
         self._nodes_with_syscall_fault.add(node)
         fault = replace(fault, hold=fault.hold / self._speed.factor)
-        await self._hosts[node].request({"op": "arm", "fault": asdict(fault), "watch": self._watched_calls})
+        await self._hosts[node].request(
+            {"op": "arm", "fault": asdict(fault), "watch": self._intercepted_syscalls}
+        )
 
     async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
         self._nodes_with_syscall_fault.discard(node)
@@ -269,14 +271,14 @@ class RealCluster(ABC):
             raise InjectionError(f"the connections of {node} cannot be reset: {error}") from error
 
     async def _reset_connections(
-        self, node: str, peers: Sequence[str], spared: Sequence[int]
+        self, node: str, peers: Sequence[str], exempt_ports: Sequence[int]
     ) -> Sequence[Connection]:
         """Reset the node's TCP connections to the addresses `peers`, and return those connections.
 
-        Connections on the `spared` ports are left alone. The node's init does the work itself, because on a
+        Connections on `exempt_ports` are left alone. The node's init does the work itself, because on a
         slow host starting a process takes longer than the fault lasts.
         """
-        return await self._hosts[node].reset_connections(peers, spared)
+        return await self._hosts[node].reset_connections(peers, exempt_ports)
 
     def _list_all_addresses(self, node: str) -> set[str]:
         """Return every address at which other nodes may reach the node."""
@@ -299,28 +301,28 @@ class RealCluster(ABC):
     ) -> Any:
         starting = self._client_hosts.get(at)
         if starting is None or (starting.done() and (starting.exception() or starting.result().has_ended)):
-            self._client_hosts[at] = asyncio.create_task(self._start_client_host_at_speed(at))
+            self._client_hosts[at] = asyncio.create_task(self._start_client_host_at_cluster_speed(at))
         # Concurrent callers share the task, so cancelling one of them must not cancel it.
         host = await asyncio.shield(self._client_hosts[at])
         return await host.create_client(factory, arguments)
 
-    async def _start_client_host_at_speed(self, at: str | None) -> ClientHost:
+    async def _start_client_host_at_cluster_speed(self, at_node: str | None) -> ClientHost:
         """Start a process in which clients run, and make its clocks run at the cluster's speed.
 
-        The clients' heartbeats and lease renewals then keep pace with the nodes. `at` is the node whose links
-        the clients share, if any.
+        The clients' heartbeats and lease renewals then keep pace with the nodes. `at_node` is the node whose
+        links the clients share, if any.
         """
-        host = await self._start_client_host(at)
+        host = await self._start_client_host(at_node)
         if self._speed.factor != 1:
             try:
-                await host.set_speed(self._node_speeds.get(at, self._speed))
+                await host.set_speed(self._node_speeds.get(at_node, self._speed))
             except BaseException:
                 host.close()
                 raise
         return host
 
     @abstractmethod
-    async def _start_client_host(self, at: str | None) -> ClientHost: ...
+    async def _start_client_host(self, at_node: str | None) -> ClientHost: ...
 
     async def _close_client_hosts(self) -> None:
         for starting in self._client_hosts.values():

@@ -224,10 +224,12 @@ class NodeHandle:
             return None
         return paused
 
-    async def reset_connections(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Connection]:
+    async def reset_connections(
+        self, peers: Sequence[str], exempt_ports: Sequence[int]
+    ) -> Sequence[Connection]:
         """Reset the node's connections to the addresses `peers` (`links.reset`), and return them."""
         found: Sequence[Connection] = await self._channel.send_request_for_result(
-            {"op": "reset", "peers": peers, "spared": spared}
+            {"op": "reset", "peers": peers, "spared": exempt_ports}
         )
         return found
 

@@ -37,9 +37,9 @@ async def create_resource_on_thread(
     """
     call = threads.submit(make, *arguments)
 
-    def release_abandoned_result(made: Future[_Result]) -> None:
-        if made.exception() is None:
-            undo(made.result())
+    def release_abandoned_result(future: Future[_Result]) -> None:
+        if future.exception() is None:
+            undo(future.result())
 
     try:
         return await asyncio.shield(asyncio.wrap_future(call))

@@ -55,7 +55,7 @@ from splitbrain.harness.worlds.sim.programs import (
     InvariantChecker,
     ProcessInterfaces,
     Program,
-    StepRecorder,
+    ProtocolTraceRecorder,
     load_program,
 )
 from splitbrain.harness.worlds.sim.randomness import RandomStream
@@ -218,7 +218,7 @@ class SimCluster(metaclass=KeepsOldNames):
         at.watch = self._get_invariant_checker(program)
         if at.watch is not None:
             at.watch.on_process_start(node, program)
-            process.observer = self._make_invariant_callback(node, at.watch)
+            process.observer = self._make_invariant_check_callback(node, at.watch)
         assert process.network is not None
         ports = ProcessInterfaces(
             at.clock, at.disk.make_process_view(process), process.network, process.random
@@ -227,20 +227,20 @@ class SimCluster(metaclass=KeepsOldNames):
         if self.violation is not None:
             self._loop.pause(process)
 
-    def _create_process(self, at: _Node, argv: Sequence[str], env: Mapping[str, str]) -> Process:
+    def _create_process(self, node_state: _Node, argv: Sequence[str], env: Mapping[str, str]) -> Process:
         self._processes += 1
-        at.lives += 1
-        at.host.up, at.ended, at.watch = True, asyncio.Event(), None
-        node = at.host.name
+        node_state.lives += 1
+        node_state.host.up, node_state.ended, node_state.watch = True, asyncio.Event(), None
+        node = node_state.host.name
         process = Process(node, self._processes)
-        at.log = LogFile(self.get_log_path(node), self._loop)
+        node_state.log = LogFile(self.get_log_path(node), self._loop)
         process.argv = list(argv[2:] if argv[1] == "-m" else argv[1:])
         process.environ = {**os.environ, **env}
         process.home = self.get_home_directory(node)
-        process.random = random.Random(f"{self._seed}/{node}/{at.lives}")
-        process.wall_ns, process.monotonic_ns = at.clock.wall_ns, at.clock.monotonic_ns
-        process.log = at.log.write
-        process.network = ProcessNetwork(self._network, at.host, process)
+        process.random = random.Random(f"{self._seed}/{node}/{node_state.lives}")
+        process.wall_ns, process.monotonic_ns = node_state.clock.wall_ns, node_state.clock.monotonic_ns
+        process.log = node_state.log.write
+        process.network = ProcessNetwork(self._network, node_state.host, process)
         process.ended = lambda status: self._end_process(node, status, expected=process.stopping)
         return process
 
@@ -294,12 +294,12 @@ class SimCluster(metaclass=KeepsOldNames):
         if at.host.up:
             self._power_off(at, "power cut")
 
-    def _power_off(self, at: _Node, status: str) -> None:
-        self._network.power_off(at.host)
-        if at.process is not None:
-            self._loop.kill(at.process)
-        at.disk.cut_power()
-        self._end_process(at.host.name, status, expected=True)
+    def _power_off(self, node_state: _Node, status: str) -> None:
+        self._network.power_off(node_state.host)
+        if node_state.process is not None:
+            self._loop.kill(node_state.process)
+        node_state.disk.cut_power()
+        self._end_process(node_state.host.name, status, expected=True)
 
     def _end_process(self, node: str, status: str, *, expected: bool) -> None:
         """Kill the node's process, if there is one, then clean up after it and report its exit.
@@ -315,16 +315,16 @@ class SimCluster(metaclass=KeepsOldNames):
         with self._loop.run_as_harness():
             make_harness_context().run(self._clean_up_process, at, process, Exit(node, status, expected))
 
-    def _clean_up_process(self, at: _Node, process: Process, record: Exit) -> None:
-        if at.host.up:
-            self._network.close_process_sockets(at.host, process)
-            at.disk.handle_process_death()
-        self._clear_crash_points(at)
-        if at.watch is not None:
-            at.watch.on_process_exit(record.node)
-        assert at.log is not None
-        at.log.close()
-        at.ended.set()
+    def _clean_up_process(self, node_state: _Node, process: Process, record: Exit) -> None:
+        if node_state.host.up:
+            self._network.close_process_sockets(node_state.host, process)
+            node_state.disk.handle_process_death()
+        self._clear_crash_points(node_state)
+        if node_state.watch is not None:
+            node_state.watch.on_process_exit(record.node)
+        assert node_state.log is not None
+        node_state.log.close()
+        node_state.ended.set()
         self.exits.append(record)
         for callback in self._exit_callbacks:
             callback(record)
@@ -432,20 +432,22 @@ class SimCluster(metaclass=KeepsOldNames):
                     self._loop.call_soon, self._trigger_crash_points_after_send, at, reached
                 )
 
-    def _trigger_crash_points_after_send(self, at: _Node, reached: Sequence[_CrashPoint]) -> None:
-        self._trigger_crash_points(at, [trap for trap in reached if trap[0] == "sent" and trap in at.traps])
+    def _trigger_crash_points_after_send(self, node_state: _Node, reached: Sequence[_CrashPoint]) -> None:
+        self._trigger_crash_points(
+            node_state, [trap for trap in reached if trap[0] == "sent" and trap in node_state.traps]
+        )
 
-    def _trigger_crash_points(self, at: _Node, traps: Sequence[_CrashPoint]) -> None:
-        if traps:
-            self._power_off(at, f"power cut when {traps[0][1]} was {traps[0][0]}")
-        for _, _, sprung in traps:
+    def _trigger_crash_points(self, node_state: _Node, crash_points: Sequence[_CrashPoint]) -> None:
+        if crash_points:
+            self._power_off(node_state, f"power cut when {crash_points[0][1]} was {crash_points[0][0]}")
+        for _, _, sprung in crash_points:
             if sprung is not None:
                 with self._loop.run_as_harness():
                     make_harness_context().run(sprung)
 
-    def _clear_crash_points(self, at: _Node) -> None:
-        at.traps.clear()
-        at.disk.on_step = None
+    def _clear_crash_points(self, node_state: _Node) -> None:
+        node_state.traps.clear()
+        node_state.disk.on_step = None
 
     # --- Clients
 
@@ -467,7 +469,10 @@ class SimCluster(metaclass=KeepsOldNames):
 
     def list_protocol_events(self) -> Sequence[Mapping[str, Any]]:
         return [
-            step for one in self.watches.values() if isinstance(one, StepRecorder) for step in one.get_trace()
+            step
+            for one in self.watches.values()
+            if isinstance(one, ProtocolTraceRecorder)
+            for step in one.get_trace()
         ]
 
     async def close(self) -> None:
@@ -490,14 +495,14 @@ class SimCluster(metaclass=KeepsOldNames):
         if kind not in self.watches:
             watch = self.watches[kind] = make()
             accept_old_names(watch, InvariantChecker)
-            if self._tells and isinstance(watch, StepRecorder):
+            if self._tells and isinstance(watch, ProtocolTraceRecorder):
                 watch.start_trace(self._loop.time)
             if isinstance(watch, WriteReporter):
                 watch.report_to(WriteTracker(self._report_violation_soon))
         return self.watches[kind]
 
-    def _make_invariant_callback(self, node: str, watch: InvariantChecker) -> Callable[[], None]:
-        observe = watch.check_invariants_after_step
+    def _make_invariant_check_callback(self, node: str, checker: InvariantChecker) -> Callable[[], None]:
+        observe = checker.check_invariants_after_step
 
         def check_invariants() -> None:
             try:
@@ -507,24 +512,24 @@ class SimCluster(metaclass=KeepsOldNames):
 
         return check_invariants
 
-    def _report_violation_soon(self, what: str) -> None:
+    def _report_violation_soon(self, description: str) -> None:
         """Schedule the report of an invariant violation for after the current callback.
 
         The report must run as harness code, and the current callback may belong to a simulated process.
         """
         with self._loop.run_as_harness():
-            self._loop.call_soon(self._report_violation, what, context=make_harness_context())
+            self._loop.call_soon(self._report_violation, description, context=make_harness_context())
 
-    def _report_violation(self, what: str) -> None:
+    def _report_violation(self, description: str) -> None:
         if self.violation is not None:
             return
-        self.violation = what
+        self.violation = description
         for at in self._nodes.values():
             if at.process is not None:
                 at.process.observer = None
                 self._loop.pause(at.process)
         for callback in self._violation_callbacks:
-            callback(what)
+            callback(description)
 
     def _log_crash(self, process: Process, error: BaseException) -> None:
         """Write the exception that ended a process to its log."""

@@ -352,8 +352,8 @@ def _check_file_name(name: str) -> str:
     return name
 
 
-def _make_os_error(number: int, name: str) -> OSError:
-    return OSError(number, os.strerror(number), name)
+def _make_os_error(error_code: int, name: str) -> OSError:
+    return OSError(error_code, os.strerror(error_code), name)
 
 
 class ProcessDiskView:

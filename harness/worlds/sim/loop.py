@@ -182,7 +182,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
                 return self.run_until_complete(main)
             finally:
                 try:
-                    self._end_tasks()
+                    self._cancel_or_discard_all_tasks()
                 finally:
                     for number in list(self._harness_signals):
                         self.remove_signal_handler(number)
@@ -539,7 +539,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
     def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
         self.create_task(generator.aclose())
 
-    def _end_tasks(self) -> None:
+    def _cancel_or_discard_all_tasks(self) -> None:
         """Cancel the harness's tasks, and discard the processes' tasks without running any of their code."""
         for process in {task.process: None for task in self._list_tasks() if task.process is not None}:
             self.kill(process)
@@ -573,7 +573,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
             process.signals[sig] = partial(self.call_soon, callback, *args, context=context)
             return
 
-        def handle_signal(number: int, frame: Any) -> None:
+        def handle_signal(signal_number: int, frame: Any) -> None:
             self.call_soon(callback, *args, context=make_harness_context())
 
         self._harness_signals[sig] = signal.signal(sig, handle_signal)

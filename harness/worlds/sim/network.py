@@ -414,8 +414,8 @@ class DatagramSocket(asyncio.DatagramTransport):
     abort = close
 
 
-def _format_error(what: str, address: Address, number: int) -> str:
-    return f"{what} {address[0]}:{address[1]}: {os.strerror(number)}"
+def _format_error(what: str, address: Address, error_code: int) -> str:
+    return f"{what} {address[0]}:{address[1]}: {os.strerror(error_code)}"
 
 
 _KERNEL = make_harness_context()

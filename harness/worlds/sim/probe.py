@@ -27,11 +27,11 @@ CLIENTS, DATAGRAMS, STREAMS = 7000, 7001, 7002
 FILE = "kept"
 
 
-def program(arguments: Sequence[str]) -> Probe:
-    return Probe("stubborn" in arguments, dict(os.environ))
+def program(arguments: Sequence[str]) -> ConformanceProgram:
+    return ConformanceProgram("stubborn" in arguments, dict(os.environ))
 
 
-class Probe(asyncio.DatagramProtocol):
+class ConformanceProgram(asyncio.DatagramProtocol):
     """The test program that the conformance suite runs on each simulated node."""
 
     def __init__(self, stubborn: bool, environment: dict[str, str]) -> None:

@@ -114,7 +114,7 @@ class InvariantChecker(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
-class StepRecorder(Protocol):
+class ProtocolTraceRecorder(Protocol):
     """An invariant checker (`InvariantChecker`) that can also record a trace of the processes' protocol
     steps."""
 

@@ -375,8 +375,8 @@ class _PerProcessArgv(Sequence[str]):
         process = _get_running_process()
         return self._real if process is None else process.argv
 
-    def __getitem__(self, at: Any) -> Any:
-        return self._get_current_value()[at]
+    def __getitem__(self, index: Any) -> Any:
+        return self._get_current_value()[index]
 
     def __len__(self) -> int:
         return len(self._get_current_value())

@@ -58,9 +58,9 @@ DATA, FIN = range(2)
 """Kinds of segments."""
 
 
-def make_connection_error(number: int) -> OSError:
-    """Return the OSError for the errno `number`, such as a ConnectionResetError for ECONNRESET."""
-    return OSError(number, os.strerror(number))
+def make_connection_error(error_code: int) -> OSError:
+    """Return the OSError for the errno `error_code`, such as a ConnectionResetError for ECONNRESET."""
+    return OSError(error_code, os.strerror(error_code))
 
 
 class ConnectionEnd(asyncio.Transport):
@@ -178,7 +178,7 @@ class ConnectionEnd(asyncio.Transport):
         if not self._closed and self._is_process_alive():
             self._closing = True
             self._notify_connection_lost(None)
-            self._drop_unsent()
+            self._discard_data_beyond_send_buffer()
             self._send_fin_or_reset()
 
     def get_write_buffer_size(self) -> int:
@@ -237,12 +237,12 @@ class ConnectionEnd(asyncio.Transport):
             self._lost = self._sent
         return RETRANSMIT_NS_MIN
 
-    def _handle_segment_arrival(self, number: int) -> None:
-        """Deliver the segments in flight, up to the sequence number `number`, to the other end.
+    def _handle_segment_arrival(self, sequence_number: int) -> None:
+        """Deliver the segments in flight, up to the sequence number `sequence_number`, to the other end.
 
         If the link is cut or the other host is off, start the retransmission timer instead.
         """
-        while self._arrived < number and self._flight and not self._stuck:
+        while self._arrived < sequence_number and self._flight and not self._stuck:
             if self.wire.is_open():
                 self._deliver_next_segment_to_peer()
             else:
@@ -412,14 +412,14 @@ class ConnectionEnd(asyncio.Transport):
     def close_after_process_death(self) -> None:
         """Close the connection after its process has died, discarding data that the kernel has not
         accepted."""
-        self._drop_unsent()
+        self._discard_data_beyond_send_buffer()
         if self._closed:
             self._send_fin()  # unless a FIN is already in flight
         else:
             self._closing = self._closed = True
             self._send_fin_or_reset()
 
-    def _drop_unsent(self) -> None:
+    def _discard_data_beyond_send_buffer(self) -> None:
         """Discard the written data that does not fit in the kernel's send buffer."""
         while excess := self.get_write_buffer_size():
             kind, data = self._flight.pop()
@@ -437,7 +437,7 @@ class ConnectionEnd(asyncio.Transport):
         Segments that are already in flight can still arrive, but lost ones are not retransmitted.
         """
         self._closing = self._closed = True
-        self._drop_unsent()
+        self._discard_data_beyond_send_buffer()
         flight = self._flight
         self._remove_from_host()
         if not self._stuck:

@@ -47,7 +47,7 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
         return
     seen = -1
 
-    def check_progress(number: int, frame: FrameType | None) -> None:
+    def check_progress(signal_number: int, frame: FrameType | None) -> None:
         nonlocal seen
         process = loop.running
         if process is not None and loop.callbacks == seen:

@@ -12,7 +12,7 @@ from splitbrain.harness.worlds.node import syscalls
 from splitbrain.harness.worlds.ssh import boot, own_clock, shaping
 
 
-class HostLimitations(NamedTuple):
+class UnsupportedFaultReasons(NamedTuple):
     """The reasons why a host does not support each kind of fault."""
 
     links: list[str]
@@ -29,14 +29,14 @@ class HostLimitations(NamedTuple):
     """Why faults at system calls are unavailable, or None."""
 
 
-def find_limitations(own_clock_: bool) -> HostLimitations:
+def find_unsupported_faults(sets_system_clock: bool) -> UnsupportedFaultReasons:
     """Test which faults this host supports, and return the reasons why the others are unavailable.
 
-    If `own_clock_` is true, test whether the system clock can be set. Otherwise test whether the clocks of
-    single processes can be skewed.
+    If `sets_system_clock` is true, test whether the system clock can be set. Otherwise test whether the
+    clocks of single processes can be skewed.
     """
-    clocks = own_clock.explain_why_unavailable() if own_clock_ else vdso.explain_why_unavailable()
-    return HostLimitations(
+    clocks = own_clock.explain_why_unavailable() if sets_system_clock else vdso.explain_why_unavailable()
+    return UnsupportedFaultReasons(
         list(shaping.explain_why_unavailable()),
         clocks,
         fuse.explain_why_unavailable(),
@@ -47,4 +47,4 @@ def find_limitations(own_clock_: bool) -> HostLimitations:
 
 
 def main(control: io.FileIO, own_clock_: bool) -> None:
-    boot.send_json(find_limitations(own_clock_))
+    boot.send_json(find_unsupported_faults(own_clock_))

@@ -64,7 +64,7 @@ def main(control: io.FileIO, arguments: None) -> None:
         while data := ours.recv(_CHUNK_BYTES):
             send_frame(CLIENTS, data)
 
-    def call_harness(request: dict[str, str]) -> bytes:
+    def send_import_request_to_harness(request: dict[str, str]) -> bytes:
         send_frame(MODULES, json.dumps(request).encode())
         channel, data = responses.get()
         if channel == ERRORS:
@@ -74,7 +74,7 @@ def main(control: io.FileIO, arguments: None) -> None:
     watchdog.arrange_exit_when_watchdog_exits()
     for work in (relay_from_harness, relay_to_harness):
         threading.Thread(target=work, daemon=True).start()
-    sys.meta_path.append(_RemoteFinder(call_harness))
+    sys.meta_path.append(_RemoteFinder(send_import_request_to_harness))
     client_host = importlib.import_module("splitbrain.harness.worlds.node.client_host")
     sys.argv[1:] = [str(theirs.detach())]
     client_host.main()
@@ -90,8 +90,8 @@ def _read_exactly(stream: IO[bytes], count: int) -> bytes:
 class _RemoteFinder:
     """A `sys.meta_path` finder that fetches missing packages from the harness."""
 
-    def __init__(self, call_harness: Any) -> None:
-        self._call_harness = call_harness
+    def __init__(self, send_request: Any) -> None:
+        self._send_request = send_request
         self._lock = threading.Lock()
 
     def find_spec(
@@ -100,12 +100,12 @@ class _RemoteFinder:
         if path is not None:
             return None  # a submodule: its package was fetched whole
         with self._lock:
-            directory = json.loads(self._call_harness({"module": name}))
+            directory = json.loads(self._send_request({"module": name}))
             if directory is None:
                 return None
             place = os.path.join(boot.CACHE, directory)
             if not os.path.exists(place):
-                boot.unpack_into_cache(directory, self._call_harness({"folder": directory}))
+                boot.unpack_into_cache(directory, self._send_request({"folder": directory}))
             if place not in sys.path:
                 sys.path.append(place)
         return PathFinder.find_spec(name)

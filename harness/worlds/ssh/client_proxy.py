@@ -72,12 +72,14 @@ def open_relay_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path
 
 
 def _handle_import_request(
-    request: Mapping[str, str], kind: Mapping[str, Any], offered: dict[str, upload.DirectoryToUpload]
+    request: Mapping[str, str],
+    host_platform: Mapping[str, Any],
+    offered_packages: dict[str, upload.DirectoryToUpload],
 ) -> bytes:
     if "folder" in request:
-        return offered[request["folder"]].build_archive()
-    directory = upload.bundle_client_for_upload(request["module"], kind)
+        return offered_packages[request["folder"]].build_archive()
+    directory = upload.bundle_client_package_for_upload(request["module"], host_platform)
     if directory is None:
         return b"null"
-    offered[directory.name] = directory
+    offered_packages[directory.name] = directory
     return json.dumps(directory.name).encode()

@@ -49,9 +49,9 @@ from splitbrain.harness.worlds.real.threads import create_resource_on_thread, ru
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload, watchdog
 from splitbrain.harness.worlds.ssh import client_proxy as ssh_client_proxy
-from splitbrain.harness.worlds.ssh.abilities import HostLimitations
+from splitbrain.harness.worlds.ssh.abilities import UnsupportedFaultReasons
 from splitbrain.harness.worlds.ssh.connection import ConnectionLost, SshConnection, close, open_relay_socket
-from splitbrain.harness.worlds.ssh.line import RunEnded, WatchdogStream
+from splitbrain.harness.worlds.ssh.line import RunEndedOnHostError, WatchdogStream
 from splitbrain.harness.worlds.ssh.program import LaunchPlan, RemoteProgram
 
 _Result = TypeVar("_Result")
@@ -102,10 +102,10 @@ class Ssh(metaclass=KeepsOldNames):
         return [host.name for host in self._list_hosts()]
 
     def detect_extra_capabilities(self) -> frozenset[str]:
-        return _find_extra_capabilities(self._get_limitations(), self._sets_host_clocks)
+        return _find_extra_capabilities(self._get_unsupported_fault_reasons(), self._sets_host_clocks)
 
-    def _get_limitations(self) -> Sequence[HostLimitations]:
-        return _probe_hosts(tuple(self._list_hosts()), self._sets_host_clocks)
+    def _get_unsupported_fault_reasons(self) -> Sequence[UnsupportedFaultReasons]:
+        return _probe_fault_support_of_hosts(tuple(self._list_hosts()), self._sets_host_clocks)
 
     @property
     def _sets_host_clocks(self) -> bool:
@@ -119,7 +119,7 @@ class Ssh(metaclass=KeepsOldNames):
         there = self._list_hosts()
         return {
             capability: f"{host.name}: {why}"
-            for host, lacking in zip(there, self._get_limitations(), strict=True)
+            for host, lacking in zip(there, self._get_unsupported_fault_reasons(), strict=True)
             for capabilities, why in (
                 (CLOCK_CAPABILITIES, lacking.clocks),
                 (DISK_CAPABILITIES, lacking.disks),
@@ -132,7 +132,7 @@ class Ssh(metaclass=KeepsOldNames):
         }
 
     def get_traffic_shaper_name(self) -> str:
-        lacking = self._get_limitations()
+        lacking = self._get_unsupported_fault_reasons()
         ways = {f"netfilter's queues, since {one.links[0]}" if one.links else "netem" for one in lacking}
         return " and ".join(sorted(ways))
 
@@ -184,14 +184,16 @@ class Ssh(metaclass=KeepsOldNames):
 
 
 @functools.cache
-def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[HostLimitations]:
+def _probe_fault_support_of_hosts(
+    target_hosts: tuple[hosts.Host, ...], own_clocks: bool
+) -> Sequence[UnsupportedFaultReasons]:
     """Test which faults each host supports. Raises SetupError if a host is unreachable."""
 
-    def probe_host(host: hosts.Host) -> HostLimitations:
+    def probe_host(host: hosts.Host) -> UnsupportedFaultReasons:
         remote = SshConnection(host.name, host)
         try:
             order = LaunchPlan([upload.bundle_harness_for_upload()], abilities.__name__, own_clocks)
-            return HostLimitations(
+            return UnsupportedFaultReasons(
                 *program.start(remote, lambda reported: order, lambda line: None).read_json()
             )
         except ConnectionLost as error:
@@ -200,15 +202,17 @@ def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Ho
             remote.close()
 
     with ThreadPoolExecutor() as threads:
-        return list(threads.map(probe_host, there))
+        return list(threads.map(probe_host, target_hosts))
 
 
-def _find_extra_capabilities(lacking: Iterable[HostLimitations], own_clocks: bool) -> frozenset[str]:
-    """Return the optional capabilities that every host supports. `lacking` has the limitations of each host.
+def _find_extra_capabilities(
+    reasons_by_host: Iterable[UnsupportedFaultReasons], own_clocks: bool
+) -> frozenset[str]:
+    """Return the optional capabilities that every host supports.
 
     `own_clocks` says whether clock faults set the hosts' system clocks, instead of skewing single processes.
     """
-    items = list(lacking)
+    items = list(reasons_by_host)
     shapes = SHAPE_CAPABILITIES if all(len(one.links) < shaping.MECHANISMS for one in items) else frozenset()
     if any(one.holds is not None for one in items):
         shapes -= {"message order"}
@@ -316,7 +320,7 @@ class SshCluster(DiskFaultCluster):
             if host.source_address in known:  # the harness runs on a node's host, so cuts would affect it
                 self._machines[node] = replace(host, direct=None)
         able = CAPABILITIES | _find_extra_capabilities(
-            map(self._get_limitations, self.nodes), self._sets_host_clocks
+            map(self._get_unsupported_fault_reasons, self.nodes), self._sets_host_clocks
         )
         able -= SYSCALL_CAPABILITIES - self._needed
         self.capabilities = able if self._disks else able - DISK_CAPABILITIES
@@ -344,7 +348,7 @@ class SshCluster(DiskFaultCluster):
         remote = self._remotes[node]
         reported: Mapping[str, Any] = {}
 
-        def start_watchdog_program(again: bool) -> RemoteProgram:
+        def start_watchdog_program(is_reconnecting: bool) -> RemoteProgram:
             def make_launch_plan(host: Mapping[str, Any]) -> LaunchPlan:
                 nonlocal reported
                 reported = host
@@ -352,7 +356,7 @@ class SshCluster(DiskFaultCluster):
                 ports = sorted({host["port"], *(one.host.port for one in self._remotes.values())})
                 order = {
                     "run": self.run_name,
-                    "again": again,
+                    "again": is_reconnecting,
                     "home": self.get_home_directory(node),
                     "ports": ports,
                 }
@@ -366,7 +370,7 @@ class SshCluster(DiskFaultCluster):
                 )
 
             upload_and_start = functools.partial(program.start, remote, make_launch_plan, self._tell)
-            if again:
+            if is_reconnecting:
                 return upload_and_start(watchdog.SILENT_SECONDS)
             try:
                 return upload_and_start()
@@ -375,17 +379,17 @@ class SshCluster(DiskFaultCluster):
                     raise
                 return program.retry_on_connection_loss(remote, upload_and_start)
 
-        def connect_to_watchdog(again: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
-            relay = start_watchdog_program(again)
+        def connect_to_watchdog(is_reconnecting: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
+            relay = start_watchdog_program(is_reconnecting)
             greeting = relay.read_json()
             if "error" in greeting:
                 close(relay.channel)
-                raise RunEnded(greeting["error"])
+                raise RunEndedOnHostError(greeting["error"])
             return relay, greeting
 
         try:
-            relay, greeting = connect_to_watchdog(again=False)
-        except (ConnectionLost, RunEnded) as error:
+            relay, greeting = connect_to_watchdog(is_reconnecting=False)
+        except (ConnectionLost, RunEndedOnHostError) as error:
             remote.raise_setup_error(str(error))
         off = greeting["clock"] - time.time()
         if abs(off) > _CLOCK_SECONDS_MAX:
@@ -627,7 +631,7 @@ class SshCluster(DiskFaultCluster):
 
     def _describe_hosts_without_shaping(self) -> list[str]:
         """Describe each host that cannot shape links, with the reasons."""
-        lacking = {node: self._get_limitations(node).links for node in self.nodes}
+        lacking = {node: self._get_unsupported_fault_reasons(node).links for node in self.nodes}
         return [
             f"{self._remotes[node]}: {', and '.join(why)}"
             for node, why in lacking.items()
@@ -642,8 +646,8 @@ class SshCluster(DiskFaultCluster):
         else:
             await self._hosts[node].request({"op": "date", "offset": skew.offset})
 
-    def _get_limitations(self, node: str) -> HostLimitations:
-        return HostLimitations(*self._machines[node].greeting["lacking"])
+    def _get_unsupported_fault_reasons(self, node: str) -> UnsupportedFaultReasons:
+        return UnsupportedFaultReasons(*self._machines[node].greeting["lacking"])
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
@@ -664,10 +668,12 @@ class SshCluster(DiskFaultCluster):
     def _open_tunnel(self, node: str, port: int) -> socket.socket:
         return open_relay_socket(self._remotes[node].open_forwarded_connection(self.address(node), port))
 
-    async def _start_client_host(self, at: str | None) -> ClientHost:
+    async def _start_client_host(self, at_node: str | None) -> ClientHost:
         log = self._directory / "clients.log"
-        if at is not None:
-            sock = await run_on_thread(self._spawn_client_host, at, threads=self._remotes[at].threads)
+        if at_node is not None:
+            sock = await run_on_thread(
+                self._spawn_client_host, at_node, threads=self._remotes[at_node].threads
+            )
             return await ClientHost.from_socket(sock, log, path=())
         for node in self.nodes:
             if self._machines[node].direct != self.address(node):

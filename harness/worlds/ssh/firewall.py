@@ -36,8 +36,8 @@ class Firewall(Protocol):
         """
         ...
 
-    def set_disconnected(self, silent: bool) -> None:
-        """Disconnect the host from the network if `silent` is true, and reconnect it otherwise.
+    def set_disconnected(self, is_disconnected: bool) -> None:
+        """Disconnect the host from the network if `is_disconnected` is true, and reconnect it otherwise.
 
         SSH and loopback traffic always pass. Raises OSError if the rules cannot be changed.
         """
@@ -99,13 +99,13 @@ class _NftablesFirewall:
                 commands += f"add element {self._table} {name} {{ {', '.join(addresses)} }}\n"
         self._run(commands)
 
-    def set_disconnected(self, silent: bool) -> None:
+    def set_disconnected(self, is_disconnected: bool) -> None:
         commands = ""
         for chain, hook, interface in (("deaf", "prerouting", "iifname"), ("dumb", "output", "oifname")):
             place = f"{self._table} {chain}"
             commands += f"add chain {place} {{ type filter hook {hook} priority -301; policy accept; }}\n"
             commands += f"flush chain {place}\n"
-            if silent:
+            if is_disconnected:
                 for port in ("dport", "sport"):
                     commands += f"add rule {place} tcp {port} {{ {self._ssh} }} accept\n"
                 commands += f'add rule {place} {interface} != "lo" drop\n'
@@ -143,7 +143,7 @@ class _IptablesFirewall:
     def drop_packets_from(self, senders: Sequence[str]) -> None:
         self._chain.set_rules([(address, f"-s {address} -j DROP") for address in senders])
 
-    def set_disconnected(self, silent: bool) -> None:
+    def set_disconnected(self, is_disconnected: bool) -> None:
         if not self._silencing:
             self._silencing = [
                 iptables.Chain(f"{_NAME}{self._run}{end}", *place, self._ports)
@@ -151,7 +151,7 @@ class _IptablesFirewall:
             ]
         for chain, (_, _, interface) in zip(self._silencing, _SILENCING, strict=True):
             drop = f"! {interface} lo -j DROP"
-            chain.set_rules([("0.0.0.0", drop), ("::", drop)] if silent else [])
+            chain.set_rules([("0.0.0.0", drop), ("::", drop)] if is_disconnected else [])
 
     @staticmethod
     def list_runs() -> list[str]:

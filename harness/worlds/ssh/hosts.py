@@ -100,7 +100,7 @@ class _HostsOptionParser:
             raise SetupError(": ".join([self._where, "there are no hosts in it", *self._notes[-1:]]))
         first: dict[object, Host] = {}
         for host in hosts:
-            if (other := first.setdefault(_make_machine_key(host), host)) is not host:
+            if (other := first.setdefault(_compute_machine_identity(host), host)) is not host:
                 self._notes.append(f"{host.name} has the address of {other.name}: a run needs two machines")
         return HostList(tuple(hosts), tuple(dict.fromkeys(self._notes)))
 
@@ -155,7 +155,7 @@ class _HostsOptionParser:
         hosts: list[Host] = []
         first: dict[object, Host] = {}
         for host in self._resolve_hosts_except_bastions([candidates[name] for name in names], selection):
-            keys = [(line.where, _make_machine_key(host)) for line in declared[host.name]]
+            keys = [(line.where, _compute_machine_identity(host)) for line in declared[host.name]]
             other = next((first[key] for key in keys if key in first), None)
             if host.user == "git" and host.name not in selection:
                 self._notes.append(f"{host.name} is not a node: its user is git, so it serves repositories")
@@ -205,11 +205,11 @@ class _HostsOptionParser:
                     self._resolver.resolve(name, candidate.target, candidate.where)
 
     def _resolve_hosts_except_bastions(
-        self, candidates: Sequence[CandidateHost], named: Collection[str]
+        self, candidates: Sequence[CandidateHost], explicit_names: Collection[str]
     ) -> list[Host]:
         """Return the connection settings of each candidate, leaving out the bastions (jump hosts).
 
-        A bastion is kept if it is in `named`, the hosts that the command line names explicitly.
+        A bastion is kept if it is in `explicit_names`, the hosts that the command line names explicitly.
         """
         resolved: list[tuple[CandidateHost, Host]] = []
         for candidate in candidates:
@@ -217,7 +217,7 @@ class _HostsOptionParser:
                 host = self._resolver.resolve(candidate.name, candidate.target, candidate.where)
             except openssh.JumpHostLoopError:
                 # Ansible's options do not reach the jump host's own ssh, so only the bastion has this loop.
-                if candidate.target.config is not None or candidate.name in named:
+                if candidate.target.config is not None or candidate.name in explicit_names:
                     raise
                 self._notes.append(f"{candidate.name} is not a node: it is a bastion")
                 continue
@@ -247,7 +247,7 @@ class _HostsOptionParser:
                         f"{host.name} is a node: it has a bastion's address, but another route"
                     )
                 hosts.append(host)
-            elif host.name in named:
+            elif host.name in explicit_names:
                 self._notes.append(f"{host.name} is a bastion, and a node only because --hosts names it")
                 hosts.append(host)
             else:
@@ -296,6 +296,6 @@ def _is_different_machine_from_bastion(host: Host, bastion: Host) -> bool:
     return not shares_route and any(address in network for network in _PRIVATE_NETWORKS)
 
 
-def _make_machine_key(host: Host) -> object:
+def _compute_machine_identity(host: Host) -> object:
     """Return a value that identifies the host's machine, to detect two names for the same machine."""
-    return host.hostname, host.port, host.command, host.jump and _make_machine_key(host.jump)
+    return host.hostname, host.port, host.command, host.jump and _compute_machine_identity(host.jump)

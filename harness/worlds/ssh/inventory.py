@@ -120,15 +120,18 @@ class Inventory:
         return found
 
     def merge_host_variables(
-        self, host: str, ranked: list[str], load: Callable[[str, str], Mapping[str, AnsibleVariable]]
+        self,
+        host: str,
+        groups_by_precedence: list[str],
+        load: Callable[[str, str], Mapping[str, AnsibleVariable]],
     ) -> Variables:
         """Return the host's variables, merged from its groups and its own entry with Ansible's precedence.
 
-        `ranked` lists all groups, lowest precedence first. `load` reads variable files: `load("group_vars",
-        "db")` returns the variables in group_vars/db.
+        `groups_by_precedence` lists all groups, lowest precedence first. `load` reads variable files:
+        `load("group_vars", "db")` returns the variables in group_vars/db.
         """
         own = self.find_host_groups(host)
-        groups = [name for name in ranked if name in own]
+        groups = [name for name in groups_by_precedence if name in own]
         layers = [
             *(self.groups[name].variables for name in groups),
             *(load("group_vars", name) for name in groups),

@@ -66,7 +66,7 @@ def remove_leftovers(chosen: Sequence[Host] | None, tell: Callable[[str], None])
         remote = SshConnection(host.name, host)
         tell(f"looking at {host.name} ({host.user}@{host.hostname}:{host.port})")
         try:
-            for removed in program.start(remote, _make_cleanup_plan, lambda line: None).read_json():
+            for removed in program.start(remote, _make_cleanup_launch_plan, lambda line: None).read_json():
                 yield f"{removed} of {host.name}"
             record.unlink(missing_ok=True)
         except (SetupError, ConnectionLost) as error:
@@ -80,5 +80,5 @@ def remove_leftovers(chosen: Sequence[Host] | None, tell: Callable[[str], None])
         )
 
 
-def _make_cleanup_plan(there: Mapping[str, Any]) -> LaunchPlan:
+def _make_cleanup_launch_plan(host_description: Mapping[str, Any]) -> LaunchPlan:
     return LaunchPlan([upload.bundle_harness_for_upload()], "splitbrain.harness.worlds.ssh.sweep")

@@ -21,7 +21,7 @@ _CHUNK_BYTES = 1 << 16
 _AGAIN_SECONDS = 0.2
 
 
-class RunEnded(Exception):
+class RunEndedOnHostError(Exception):
     """An error raised when the run has already ended on the host. The message says why."""
 
 
@@ -38,7 +38,8 @@ class WatchdogStream:
         """Start the stream over `program`, a remote process that relays it to the host's watchdog.
 
         After a lost connection, `connect_to_watchdog` is called to start a new such process. It raises
-        RunEnded if the run is over on the host. `note` receives messages about connection problems.
+        RunEndedOnHostError if the run is over on the host. `note` receives messages about connection
+        problems.
         """
         self._remote = remote
         self._connect_to_watchdog = connect_to_watchdog
@@ -138,9 +139,9 @@ class WatchdogStream:
         while True:
             try:
                 self._switch_to_new_channel(self._connect_to_watchdog())
-            except (ConnectionLost, SetupError, RunEnded) as error:
+            except (ConnectionLost, SetupError, RunEndedOnHostError) as error:
                 gone = self._closing or time.monotonic() - began > watchdog.GONE_SECONDS
-                if gone or isinstance(error, RunEnded):
+                if gone or isinstance(error, RunEndedOnHostError):
                     self._lost = True
                     why = str(error).removeprefix(f"{self._remote}: ")
                     self._report_stream_end(f"the connection was lost: {why}")

@@ -243,11 +243,11 @@ def _bind_queues() -> socket.socket:
     return kernel
 
 
-def _encode_message(kind: int, queue: int, attributes: Mapping[int, bytes], flags: int = 0) -> bytes:
+def _encode_message(message_type: int, queue: int, attributes: Mapping[int, bytes], flags: int = 0) -> bytes:
     body = struct.pack("!BBH", socket.AF_UNSPEC, 0, queue)
     for name, value in attributes.items():
         body += struct.pack("=HH", 4 + len(value), name) + value + bytes(-len(value) % 4)
-    return struct.pack("=IHHII", 16 + len(body), kind, _REQUEST | flags, 0, 0) + body
+    return struct.pack("=IHHII", 16 + len(body), message_type, _REQUEST | flags, 0, 0) + body
 
 
 def _parse_message(message: bytes) -> tuple[int, dict[int, bytes]]:

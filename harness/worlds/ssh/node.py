@@ -53,7 +53,7 @@ def run_init(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
 def heal(run: str) -> None:
     """Undo the run's network faults on this host, and restore the host's clock. Idempotent."""
     firewall.remove(run)
-    shaping.remove_all()
+    shaping.remove_all_shaping()
     own_clock.restore()
 
 
@@ -111,9 +111,9 @@ def _find_unreachable_addresses(endpoints: list[tuple[str, int]]) -> list[str]:
         return [address for address in threads.map(try_connect, endpoints) if address is not None]
 
 
-def _write_file(path: Path, data: bytes, more: bool) -> None:
+def _write_file(path: Path, data: bytes, append: bool) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    with path.open("ab" if more else "wb") as file:
+    with path.open("ab" if append else "wb") as file:
         file.write(data)
 
 

@@ -326,7 +326,7 @@ class SshHostResolver(ExitStack):
             if config is not None:
                 text = self._read_config(config)
                 ssh_config.reject_untrusted_match_exec(ssh_config.parse(config, text))
-            elif _is_home_variable_unchanged():
+            elif _is_home_same_as_in_passwd():
                 return ""
             else:  # ssh ignores $HOME when it looks for its configuration
                 text = f'Include "{os.path.expanduser("~/.ssh/config")}" /etc/ssh/ssh_config\n'
@@ -448,7 +448,7 @@ def _is_address(name: str) -> bool:
     return name == "localhost" or bool(re.fullmatch(r"[0-9.]+|.*:.*", name))
 
 
-def _is_home_variable_unchanged() -> bool:
+def _is_home_same_as_in_passwd() -> bool:
     try:
         return os.path.expanduser("~") == pwd.getpwuid(os.getuid()).pw_dir
     except KeyError:

@@ -48,6 +48,6 @@ def restore() -> None:
         _NOTE.unlink()
 
 
-def _set_clock(off_ns: int) -> None:
+def _set_clock(offset_ns: int) -> None:
     now_ns = int(_NOTE.read_text()) + time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-    time.clock_settime_ns(time.CLOCK_REALTIME, now_ns + off_ns)
+    time.clock_settime_ns(time.CLOCK_REALTIME, now_ns + offset_ns)

@@ -83,16 +83,16 @@ class ResumableStream:
         if not self._greeted:
             if len(self._unread) < COUNT_BYTES:
                 return b""
-            self._resend_unacknowledged(int.from_bytes(self._take_received_bytes(COUNT_BYTES), "big"))
+            self._resend_unacknowledged_bytes(int.from_bytes(self._take_received_bytes(COUNT_BYTES), "big"))
         heard = b""
         while (piece := self._process_next_frame()) is not None:
             heard += piece
         self._received += len(heard)
         return heard
 
-    def _resend_unacknowledged(self, theirs: int) -> None:
+    def _resend_unacknowledged_bytes(self, peer_received_bytes: int) -> None:
         self._greeted = True
-        self._discard_acknowledged(theirs)
+        self._discard_acknowledged_bytes(peer_received_bytes)
         self._queue_data(bytes(self._unacknowledged))
         if self._why is not None:
             self._queue_end_frame()
@@ -117,7 +117,7 @@ class ResumableStream:
             self.ended = piece[LENGTH_BYTES:].decode(errors="replace")
             return b""
         if length == 0:
-            self._discard_acknowledged(int.from_bytes(piece, "big"))
+            self._discard_acknowledged_bytes(int.from_bytes(piece, "big"))
             return b""
         return piece
 
@@ -125,9 +125,9 @@ class ResumableStream:
         piece, self._unread = self._unread[:count], self._unread[count:]
         return piece
 
-    def _discard_acknowledged(self, arrived: int) -> None:
-        del self._unacknowledged[: arrived - self._arrived]
-        self._arrived = arrived
+    def _discard_acknowledged_bytes(self, peer_received_bytes: int) -> None:
+        del self._unacknowledged[: peer_received_bytes - self._arrived]
+        self._arrived = peer_received_bytes
 
     def _queue_data(self, data: bytes) -> None:
         for start in range(0, len(data), _PIECE_BYTES_MAX):

@@ -113,7 +113,7 @@ class TrafficShaper:
         return True
 
 
-def remove_all() -> None:
+def remove_all_shaping() -> None:
     """Remove all of splitbrain's shaping from this host, whichever run installed it."""
     netem.remove_queues(_HANDLE)
     nfqueue.remove_rules()

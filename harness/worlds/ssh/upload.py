@@ -79,49 +79,50 @@ def _bundle_package(package: str) -> DirectoryToUpload:
     return _bundle_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 
-def _bundle_files(kind: str, files: Sequence[tuple[str, str]]) -> DirectoryToUpload:
+def _bundle_files(name_prefix: str, files: Sequence[tuple[str, str]]) -> DirectoryToUpload:
     """Bundle `files` for upload to a host. Each is a pair of a local path and a path in the bundle.
 
-    `kind` becomes the prefix of the uploaded directory's name.
+    `name_prefix` becomes the prefix of the uploaded directory's name.
     """
     return DirectoryToUpload(
-        f"{kind}-{bundle.compute_fingerprint([path for path, _ in files])}", lambda: _make_tar(files)
+        f"{name_prefix}-{bundle.compute_fingerprint([path for path, _ in files])}", lambda: _make_tar(files)
     )
 
 
 def bundle_libraries_for_upload(
-    wanted: Sequence[packages.Package], kind: Mapping[str, Any]
+    wanted: Sequence[packages.Package], host_platform: Mapping[str, Any]
 ) -> DirectoryToUpload:
     """Bundle the `wanted` packages and their dependencies for upload to a host.
 
-    `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
+    The packages are chosen to run on `host_platform`, which includes the host's Python version.
     """
-    if _is_compatible_platform(kind):
+    if _is_compatible_platform(host_platform):
         return _bundle_files(
-            f"libraries.{kind['implementation']}", packages.list_files_with_dependencies(wanted)
+            f"libraries.{host_platform['implementation']}", packages.list_files_with_dependencies(wanted)
         )
-    return _bundle_wheels("libraries", wanted, kind)
+    return _bundle_wheels("libraries", wanted, host_platform)
 
 
-def bundle_client_for_upload(name: str, kind: Mapping[str, Any]) -> DirectoryToUpload | None:
+def bundle_client_package_for_upload(name: str, host_platform: Mapping[str, Any]) -> DirectoryToUpload | None:
     """Bundle the package `name` for upload to a host, where a client wants to import it.
 
-    `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
-    in the standard library.
+    Returns None if the package is not installed on this machine, or is in the standard library.
     """
     if (package := packages.find_package(name)) is None:
         return None
     if package.distribution is None:
         return _bundle_files(f"client.{name}", package.files)
-    if _is_compatible_platform(kind):
-        return _bundle_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
-    return _bundle_wheels(f"client.{package.distribution.name}", [package], kind)
+    if _is_compatible_platform(host_platform):
+        return _bundle_files(
+            f"client.{package.distribution.name}.{host_platform['implementation']}", package.files
+        )
+    return _bundle_wheels(f"client.{package.distribution.name}", [package], host_platform)
 
 
 def _bundle_wheels(
-    name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]
+    name: str, wanted: Sequence[packages.Package], host_platform: Mapping[str, Any]
 ) -> DirectoryToUpload:
-    """Bundle the `wanted` packages for upload to a host whose platform, `kind`, differs from this machine's.
+    """Bundle the `wanted` packages for upload to a host whose platform differs from this machine's.
 
     Their wheels are downloaded later, by `DirectoryToUpload.build_archive`, which raises SetupError if there
     are no wheels for that platform.
@@ -133,21 +134,23 @@ def _bundle_wheels(
     contents = (
         sorted(pins.values()),
         bundle.compute_fingerprint(path for path, _ in plain),
-        sorted(kind.items()),
+        sorted(host_platform.items()),
     )
 
     def pack() -> bytes:
         with tempfile.TemporaryDirectory() as directory:
             if pins:
-                _download_available_wheels(kind, pins, directory)
+                _download_available_wheels(host_platform, pins, directory)
             unpacked = [(str(path), os.path.relpath(path, directory)) for path in Path(directory).rglob("*")]
             return _make_tar([*unpacked, *plain])
 
     return DirectoryToUpload(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
 
 
-def _download_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:
-    """Download the packages' wheels for the platform `kind`, and unpack them into `directory`.
+def _download_available_wheels(
+    host_platform: Mapping[str, Any], pins: Mapping[str, str], directory: str
+) -> None:
+    """Download the packages' wheels for `host_platform`, and unpack them into `directory`.
 
     `pins` maps each package's import name to its pip requirement. Raises SetupError if no package has a
     wheel.
@@ -156,14 +159,14 @@ def _download_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str],
     imported. For example, google-re2 has no wheel for musl, but only one feature needs it.
     """
     try:
-        _download_wheels(kind, list(pins.values()), directory)
+        _download_wheels(host_platform, list(pins.values()), directory)
     except SetupError:
         if len(pins) == 1:
             raise
         failures = 0
         for name, pin in pins.items():
             try:
-                _download_wheels(kind, [pin], directory)
+                _download_wheels(host_platform, [pin], directory)
             except SetupError as error:
                 failures += 1
                 Path(directory, f"{name}.py").write_text(f"raise ImportError({str(error)!r})\n")
@@ -171,15 +174,14 @@ def _download_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str],
             raise
 
 
-def _is_compatible_platform(kind: Mapping[str, Any]) -> bool:
-    """Return whether packages that are installed on this machine also run on the platform that `kind`
-    describes."""
+def _is_compatible_platform(host_platform: Mapping[str, Any]) -> bool:
+    """Return whether packages that are installed on this machine also run on `host_platform`."""
     libc, version = platform.libc_ver()
     return (
-        kind["implementation"] == sys.implementation.cache_tag
-        and kind["machine"] == platform.machine()
-        and kind["libc"][0] == libc
-        and _parse_version(kind["libc"][1]) >= _parse_version(version)
+        host_platform["implementation"] == sys.implementation.cache_tag
+        and host_platform["machine"] == platform.machine()
+        and host_platform["libc"][0] == libc
+        and _parse_version(host_platform["libc"][1]) >= _parse_version(version)
     )
 
 
@@ -195,16 +197,16 @@ def _make_tar(files: Iterable[tuple[str, str]]) -> bytes:
     return packed.getvalue()
 
 
-def _download_wheels(kind: Mapping[str, Any], wanted: Sequence[str], directory: str) -> None:
+def _download_wheels(host_platform: Mapping[str, Any], wanted: Sequence[str], directory: str) -> None:
     """Download the wheels and their dependencies with pip, and unpack them into `directory`."""
-    major, minor = kind["python"]
-    libc, version = kind["libc"]
+    major, minor = host_platform["python"]
+    libc, version = host_platform["libc"]
     if libc == "glibc":
         newest = _parse_version(version)[1]
-        platforms = [f"manylinux_2_{number}_{kind['machine']}" for number in range(newest, 4, -1)]
-        platforms.append(f"manylinux2014_{kind['machine']}")
+        platforms = [f"manylinux_2_{number}_{host_platform['machine']}" for number in range(newest, 4, -1)]
+        platforms.append(f"manylinux2014_{host_platform['machine']}")
     else:  # Python does not report the version of musl
-        platforms = [f"musllinux_1_{number}_{kind['machine']}" for number in (2, 1)]
+        platforms = [f"musllinux_1_{number}_{host_platform['machine']}" for number in (2, 1)]
     command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
     command += ["--only-binary=:all:", f"--python-version={major}.{minor}", "--implementation=cp"]
     command += [f"--platform={one}" for one in platforms]
@@ -213,8 +215,8 @@ def _download_wheels(kind: Mapping[str, Any], wanted: Sequence[str], directory: 
     )
     if done.returncode:
         raise SetupError(
-            f"pip has no wheels of {', '.join(wanted)} for Python {major}.{minor} on {kind['machine']}: "
-            f"{done.stderr.strip().rpartition(chr(10))[2]}"
+            f"pip has no wheels of {', '.join(wanted)} for Python {major}.{minor} on "
+            f"{host_platform['machine']}: {done.stderr.strip().rpartition(chr(10))[2]}"
         )
     for wheel in Path(directory).glob("*.whl"):
         with zipfile.ZipFile(wheel) as archive:

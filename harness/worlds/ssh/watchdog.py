@@ -89,17 +89,17 @@ def arrange_exit_when_watchdog_exits() -> None:
 # --- The relay ---------------------------------------------------------------------------------------------
 
 
-def main(control: io.FileIO, order: dict[str, Any]) -> None:
+def main(control: io.FileIO, run_settings: dict[str, Any]) -> None:
     """Relay data between the harness's SSH connection and the host's watchdog, until either side closes.
 
-    `control` is the stream from the harness, and `order` has the run's settings. If this is the run's first
+    `control` is the stream from the harness. If this is the run's first
     connection, the watchdog is started first.
     """
     try:
-        if order["again"] and not os.path.exists(_LOCK):
+        if run_settings["again"] and not os.path.exists(_LOCK):
             raise HostUnavailableError("the host has rebooted")
-        greeting = {} if order["again"] else _start_watchdog(order)
-        watchdog = _connect_to_watchdog(order["run"])
+        greeting = {} if run_settings["again"] else _start_watchdog(run_settings)
+        watchdog = _connect_to_watchdog(run_settings["run"])
     except (HostUnavailableError, OSError) as error:
         _send_json({"error": str(error)})
         return
@@ -143,9 +143,9 @@ def _connect_to_watchdog(run: str) -> socket.socket:
     return sock
 
 
-def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
+def _start_watchdog(run_settings: dict[str, Any]) -> dict[str, Any]:
     """Start the run's watchdog, and return the greeting that describes this host."""
-    lock = acquire_host_lock(order["run"])
+    lock = acquire_host_lock(run_settings["run"])
     for run in firewall.list_runs():
         node.heal(run)  # left by a run whose watchdog and init were both killed
     boot.remove_unused_directories()
@@ -158,7 +158,7 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
         os.setsid()
         if os.fork() == 0:
             os.close(read)
-            _run_watchdog(order, listener, lock, write)
+            _run_watchdog(run_settings, listener, lock, write)
         os._exit(0)
     os.wait()
     os.close(write)
@@ -168,7 +168,7 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
         failure = output.read()
     if failure:
         raise HostUnavailableError(failure)
-    return _open_test_port_and_describe_host(order["own clock"])
+    return _open_test_port_and_describe_host(run_settings["own clock"])
 
 
 def acquire_host_lock(run: str) -> int:
@@ -217,7 +217,7 @@ def _open_test_port_and_describe_host(own_clock: bool) -> dict[str, Any]:
     This also opens a TCP port, to which the harness and other nodes connect to test whether they can reach
     the host directly.
     """
-    lacking = abilities.find_limitations(own_clock)
+    lacking = abilities.find_unsupported_faults(own_clock)
     server = socket.create_server(("", 0))
     token = os.urandom(8).hex()
     threading.Thread(target=_answer_reachability_tests, args=(server, token), daemon=True).start()
@@ -263,29 +263,29 @@ _ENDING_SECONDS = 0.02
 _STDERR_BYTES_MAX = 4096
 
 
-def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, output: int) -> NoReturn:
+def _run_watchdog(run_settings: dict[str, Any], listener: socket.socket, lock: int, output: int) -> NoReturn:
     """Run the watchdog: start the node's init, relay its traffic until the harness is gone, and clean up.
 
-    `order` has the run's settings. `listener` accepts the harness's connections, and `lock` is the descriptor
+    `listener` accepts the harness's connections, and `lock` is the descriptor
     of the host's lock, which stays open. A start-up error is written to the descriptor `output`.
     """
-    home = Path(order["home"])
+    home = Path(run_settings["home"])
     try:
         _detach_from_ssh_session(keep=(listener.fileno(), lock, output))
         lock_homes_directory()
         empty_directory(HOMES)  # left by a run whose watchdog was killed
         (home / "data").mkdir(parents=True)
-        init, stream, stderr_read = _start_init(order)
+        init, stream, stderr_read = _start_init(run_settings)
     except OSError as error:
         os.write(output, str(error).encode())
         os._exit(1)
     os.close(output)
-    watchdog = _Watchdog(order["run"], order["gone"], listener, stream, stderr_read)
+    watchdog = _Watchdog(run_settings["run"], run_settings["gone"], listener, stream, stderr_read)
     try:
         watchdog.serve()
     except Exception:
         traceback.print_exc()
-    ending = threading.Thread(target=_clean_up_host, args=(init, order["run"]))
+    ending = threading.Thread(target=_clean_up_host, args=(init, run_settings["run"]))
     watchdog.shut_down(ending)
     Path(SOCKET).unlink(missing_ok=True)
     os._exit(0)
@@ -339,8 +339,8 @@ def _detach_from_ssh_session(keep: tuple[int, ...]) -> None:
                 pass  # the descriptor that `listdir` used
 
 
-def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
-    """Fork the node's init process, with the run's settings from `order`.
+def _start_init(run_settings: dict[str, Any]) -> tuple[int, socket.socket, int]:
+    """Fork the node's init process, configured by `run_settings`.
 
     Returns its pid, a socket that is connected to its stdin and stdout, and the read end of its stderr.
     """
@@ -355,7 +355,9 @@ def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
         os.dup2(stderr_write, 2)
         os.closerange(3, os.sysconf("SC_OPEN_MAX"))
         try:
-            node.run_init(order["run"], order["home"], order["ports"], order["disk"])
+            node.run_init(
+                run_settings["run"], run_settings["home"], run_settings["ports"], run_settings["disk"]
+            )
         except OSError as error:
             os.write(2, str(error).encode())
         except BaseException:

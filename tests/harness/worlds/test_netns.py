@@ -385,7 +385,7 @@ def test_a_node_without_process_ids_of_its_own_signals_nobody() -> None:
     """All would be the whole machine."""
     control, other = socket.socketpair()
     with control, other, pytest.raises(init.RequestRejected, match="the whole machine"):
-        init._InitProcess(control, init._spawn_in_user_namespace, None)._signal_all(signal.SIGCONT)
+        init._InitProcess(control, init._spawn_in_user_namespace, None)._signal_all_processes(signal.SIGCONT)
 
 
 # Clients outside

@@ -54,7 +54,7 @@ def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalEngine:
     made = LocalEngine()
     monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
     monkeypatch.setattr(hub, "LocalEngine", lambda: made)
-    note = faults.FaultRecordFile("db")
+    note = faults.ContainerFaultMarkerFile("db")
     note.write("S")
     note.close()
     return made
@@ -143,7 +143,7 @@ def test_a_note_is_whole_over_a_longer_one(tmp_path: Path, monkeypatch: pytest.M
     """The engine's times have no zeros at their end: one in ten is shorter. A container that crashed was
     noted, its restart policy brought it back, and it is killed before the harness has taken it over."""
     monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
-    note = faults.FaultRecordFile("db")
+    note = faults.ContainerFaultMarkerFile("db")
     note.write("2026-12-18T18:00:00.123456789Z")
     note.write("2026-12-18T18:00:05.12345678Z")
     assert note.read() == "2026-12-18T18:00:05.12345678Z"
@@ -284,7 +284,7 @@ def test_a_crash_in_the_moment_of_the_kill_is_no_refusal_and_no_kill(
             raise local.EngineError(409, "container db is not running")
 
     monkeypatch.setattr(supervisor, "LocalEngine", Crashing)
-    container = supervisor._ContainerSupervisor("db", faults.FaultRecordFile("db"), pair[0])
+    container = supervisor._ContainerSupervisor("db", faults.ContainerFaultMarkerFile("db"), pair[0])
     container.handle_request({"op": "kill"}, [])  # `netns_node` answers this with ok
     assert not container._asked
 
@@ -365,7 +365,7 @@ def test_an_end_is_told_though_the_logs_broke_off(
     monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
     monkeypatch.setattr(local, "SOCKET", str(tmp_path / "s"))
     control, inner = pair
-    container = supervisor._ContainerSupervisor("db", faults.FaultRecordFile("db"), control)
+    container = supervisor._ContainerSupervisor("db", faults.ContainerFaultMarkerFile("db"), control)
     found = {"Config": {"Tty": True}, "State": {"StartedAt": "S"}}
     answer = b"HTTP/1.1 200 OK\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nab"
     with (

@@ -59,9 +59,9 @@ def names_in(folder: upload.DirectoryToUpload | None) -> list[str]:
 def test_a_library_that_was_changed_goes_over_again(library: Path) -> None:
     (library / "edited.py").write_text("one")
     install(library, "edited", "edited.py")
-    before = upload.bundle_client_for_upload("edited", KIND)
+    before = upload.bundle_client_package_for_upload("edited", KIND)
     (library / "edited.py").write_text("another")
-    after = upload.bundle_client_for_upload("edited", KIND)
+    after = upload.bundle_client_package_for_upload("edited", KIND)
     assert before is not None and after is not None and before.name != after.name
 
 
@@ -73,13 +73,13 @@ def test_one_that_is_installed_to_be_edited_goes_over_with_its_sources(
     monkeypatch.syspath_prepend(str(tmp_path / "sources"))
     (library / "__editable__.pointed-0.1.pth").write_text(str(tmp_path / "sources"))
     install(library, "pointed", "__editable__.pointed-0.1.pth")
-    assert names_in(upload.bundle_client_for_upload("pointed", KIND)) == ["pointed.py"]
+    assert names_in(upload.bundle_client_package_for_upload("pointed", KIND)) == ["pointed.py"]
 
 
 def test_a_folder_without_init_goes_over(library: Path) -> None:
     (library / "mine").mkdir()
     (library / "mine" / "client.py").touch()
-    assert names_in(upload.bundle_client_for_upload("mine", KIND)) == ["mine/client.py"]
+    assert names_in(upload.bundle_client_package_for_upload("mine", KIND)) == ["mine/client.py"]
 
 
 def test_declared_packages_go_over_with_their_dependencies_and_nothing_else(library: Path) -> None:
@@ -144,14 +144,14 @@ def test_a_host_of_another_kind_gets_wheels_of_its_own(machine: str, libc: list[
 def test_a_library_that_cannot_be_had_is_an_error_and_not_silence(
     opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    known = upload.bundle_client_for_upload
+    known = upload.bundle_client_package_for_upload
 
     def refuse(name: str, kind: Any) -> upload.DirectoryToUpload | None:
         if name == "no_such_library_anywhere":
             raise SetupError("pip has no wheels")
         return known(name, kind)
 
-    monkeypatch.setattr(upload, "bundle_client_for_upload", refuse)
+    monkeypatch.setattr(upload, "bundle_client_package_for_upload", refuse)
 
     async def body(cluster: SshCluster) -> None:
         with pytest.raises(ClientError, match="pip has no wheels"):

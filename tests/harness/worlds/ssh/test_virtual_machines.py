@@ -214,7 +214,7 @@ def test_namespaces_have_their_links_shaped_by_netem_where_the_kernel_has_it(
 ) -> None:
     async def scenario() -> None:
         cluster: Any = await lent.open(("n1", "n2", "n3"), tmp_path)
-        netlink = delivery.bundle_client_for_upload("pyroute2", cluster._machines["n1"].kind)
+        netlink = delivery.bundle_client_package_for_upload("pyroute2", cluster._machines["n1"].kind)
         assert netlink is not None
         await cluster.write("n1", "netlink", netlink.build_archive())
         home = cluster.get_home_directory("n1")
