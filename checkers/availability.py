@@ -60,7 +60,7 @@ class Availability:
                 "The cluster was not whole at the end: recovery cannot be judged.", details
             )
         bound = heal + int(self.recovery * 1e9)
-        nodes = self.nodes or _find_nodes_with_clients(pairs, heal, bound)
+        nodes = self.nodes or _find_nodes_with_checkable_recovery(pairs, heal, bound)
         if not nodes:
             return self._build_unknown_verdict(
                 "No client talked to any node: there is nothing to judge.", details
@@ -79,7 +79,11 @@ class Availability:
             answers = [done.time for _, done in tried if done is not None and done.type == "ok"]
             if answers and min(answers) <= bound:
                 recovered[node] = round((min(answers) - heal) / 1e9, 3)
-            elif not tried or int(history.time[-1]) < bound or _may_have_served(pairs, node, heal, bound):
+            elif (
+                not tried
+                or int(history.time[-1]) < bound
+                or _may_have_recovered_in_time(pairs, node, heal, bound)
+            ):
                 silent.append(node)
             else:
                 evidence.append(self._build_unrecovered_node_evidence(node, tried, heal))
@@ -132,29 +136,31 @@ class Availability:
         )
 
 
-def _may_have_served(pairs: Iterable[_Pair], node: str, heal: int, bound: int) -> bool:
-    """Return whether the node served after the deadline `bound`, and nothing shows that it could not before.
+def _may_have_recovered_in_time(pairs: Iterable[_Pair], node: str, heal_ns: int, deadline_ns: int) -> bool:
+    """Return whether the node served after `deadline_ns`, and nothing shows that it could not before.
 
     An operation shows that if it began before the node's first successful one, and was pending or failed
     unconditionally at the deadline or later. A success that was pending at the deadline shows it too.
     """
     for invoke, completion in pairs:
-        if invoke.node != node or invoke.time < heal:
+        if invoke.node != node or invoke.time < heal_ns:
             continue
         if completion is None:
             return False
         if completion.type == "ok":
-            return invoke.time > bound
-        if completion.time >= bound and (completion.type == "info" or invoke.f not in _CONDITIONAL):
+            return invoke.time > deadline_ns
+        if completion.time >= deadline_ns and (completion.type == "info" or invoke.f not in _CONDITIONAL):
             return False
     return False
 
 
-def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
+def _find_nodes_with_checkable_recovery(
+    pairs: Iterable[_Pair], heal_ns: int, deadline_ns: int
+) -> tuple[str, ...]:
     """Return the nodes whose recovery can be checked, because clients sent operations to them.
 
-    `pairs` has the invocation and completion of each operation. `heal` is the time of the last heal, and
-    `bound` is the deadline for recovery.
+    `pairs` has the invocation and completion of each operation. `heal_ns` is the time of the last heal, and
+    `deadline_ns` is the deadline for recovery.
 
     A node is left out if its very first operation began after the heal and succeeded after the deadline. Such
     a node had no client until the final reads, so the late success says nothing about when it recovered. If
@@ -167,7 +173,7 @@ def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> t
     late = {
         node
         for node, (invoke, done) in first.items()
-        if invoke.time > heal and done is not None and done.type == "ok" and done.time > bound
+        if invoke.time > heal_ns and done is not None and done.type == "ok" and done.time > deadline_ns
     }
     return tuple(sorted(first.keys() - late or first))
 

@@ -102,7 +102,7 @@ class Counter:
             if not len(which):
                 continue
             key = int(operations.key[rows[0]])
-            low, high = _compute_bounds_of_reads(
+            low, high = _compute_allowed_range_per_read(
                 _to_lossless_array([amounts[row] for row in added]),
                 operations.invoke[added],
                 np.where(certain[added], operations.complete[added], -1),
@@ -205,34 +205,40 @@ def _to_lossless_array(values: list[Any]) -> NDArray[Any]:
     return np.array(values, object if sum(map(abs, values)) >= 1 << 62 else np.int64)
 
 
-def _compute_bounds_of_reads(
+def _compute_allowed_range_per_read(
     amount: NDArray[Any],
-    begun: NDArray[np.int64],
-    over: NDArray[np.int64],
-    read_begun: NDArray[np.int64],
-    read_over: NDArray[np.int64],
+    add_invoked: NDArray[np.int64],
+    add_completed: NDArray[np.int64],
+    read_invoked: NDArray[np.int64],
+    read_completed: NDArray[np.int64],
 ) -> tuple[NDArray[Any], NDArray[Any]]:
     """Return the least and the greatest value that each read may return, for a counter that starts at 0.
 
-    Addition i adds `amount[i]`. It was invoked at event `begun[i]` and completed at event `over[i]`, which is
-    -1 if its outcome is unknown. `read_begun` and `read_over` have the same two events for each read.
+    Addition i adds `amount[i]`. It was invoked at event `add_invoked[i]` and completed at event
+    `add_completed[i]`, which is -1 if its outcome is unknown. `read_invoked` and `read_completed` have the
+    same two events for each read.
     """
 
     def sum_additions_before(
-        at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]
+        effective_at: NDArray[np.int64], is_counted: NDArray[np.bool_], events: NDArray[np.int64]
     ) -> NDArray[Any]:
         """Return, for each event in `events`, the sum of the additions that took effect before that event.
 
-        Only the additions in the mask `chosen` count. Addition i is assumed to take effect at event `at[i]`.
+        Only the additions in the mask `is_counted` count. Addition i is assumed to take effect at event
+        `effective_at[i]`.
         """
-        rows = np.flatnonzero(chosen)
-        rows = rows[np.argsort(at[rows])]
+        rows = np.flatnonzero(is_counted)
+        rows = rows[np.argsort(effective_at[rows])]
         gained = np.zeros(len(rows) + 1, amount.dtype if len(amount) else np.int64)
         gained[1:] = np.cumsum(amount[rows])
-        return gained[np.searchsorted(at[rows], events)]
+        return gained[np.searchsorted(effective_at[rows], events)]
 
-    certain = over >= 0
+    certain = add_completed >= 0
     up, down = amount > 0, amount < 0
-    low = sum_additions_before(over, certain & up, read_begun) + sum_additions_before(begun, down, read_over)
-    high = sum_additions_before(begun, up, read_over) + sum_additions_before(over, certain & down, read_begun)
+    low = sum_additions_before(add_completed, certain & up, read_invoked) + sum_additions_before(
+        add_invoked, down, read_completed
+    )
+    high = sum_additions_before(add_invoked, up, read_completed) + sum_additions_before(
+        add_completed, certain & down, read_invoked
+    )
     return low, high

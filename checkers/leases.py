@@ -98,17 +98,17 @@ class Leases:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         healed = find_last_heal_time_ns(history)
         granted = [lease for lease in leases if lease.grant.ended is not None]
-        anomalies = [one for lease in granted for one in _check_key_deletion(lease, reads)]
+        anomalies = [one for lease in granted for one in _check_deletion_of_leased_keys(lease, reads)]
         lingering: list[Anomaly] = []
         if self.grace is not None and healed is not None:
             grace_ns = int(self.grace * 1e9)
             anomalies += (
-                one for lease in leases for one in _check_overdue_expiry(lease, reads, healed, grace_ns)
+                one for lease in leases for one in _check_keys_expire_in_time(lease, reads, healed, grace_ns)
             )
             lingering += (
                 one
                 for lease in leases
-                for one in _check_overdue_expiry(lease, reads[-1:], healed, _DOUBTFUL_NS)
+                for one in _check_keys_expire_in_time(lease, reads[-1:], healed, _DOUBTFUL_NS)
             )
         anomalies.sort(key=lambda one: one.last_index)
         skewed = next(
@@ -165,7 +165,7 @@ def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_ReadO
     return list(leases.values()), reads
 
 
-def _check_key_deletion(lease: _Lease, reads: Sequence[_ReadOfLeasedKeys]) -> Iterator[Anomaly]:
+def _check_deletion_of_leased_keys(lease: _Lease, reads: Sequence[_ReadOfLeasedKeys]) -> Iterator[Anomaly]:
     """Yield an anomaly if the reads show that a lease's keys were not deleted correctly.
 
     The keys must disappear together, must not reappear, and must not outlive a revocation. Only the first
@@ -218,15 +218,15 @@ def _find_last_timely_renewal(lease: _Lease) -> Call:
     return last
 
 
-def _check_overdue_expiry(
-    lease: _Lease, reads: Sequence[_ReadOfLeasedKeys], healed: int, grace_ns: int
+def _check_keys_expire_in_time(
+    lease: _Lease, reads: Sequence[_ReadOfLeasedKeys], healed_ns: int, grace_ns: int
 ) -> Iterator[Anomaly]:
     """Yield an anomaly for the first read that shows a key of the lease after it should have expired.
 
-    The lease's TTL is counted from the latest of its grant, its renewals and `healed`, the time of the last
-    heal. Its keys must be gone `grace_ns` after that TTL has run out.
+    The lease's TTL is counted from the latest of its grant, its renewals and `healed_ns`, the time of the
+    last heal. Its keys must be gone `grace_ns` after that TTL has run out.
     """
-    since = max(healed, *(call.last_time for call in (lease.grant, *lease.renewals)))
+    since = max(healed_ns, *(call.last_time for call in (lease.grant, *lease.renewals)))
     for call, keys in reads:
         if call.begun.time > since + lease.ttl_ns + grace_ns and (shown := lease.keys & keys):
             text = (

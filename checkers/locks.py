@@ -84,7 +84,7 @@ class Locks:
         ]
         holds = sum(len(lock.acquire) for lock in locks)
         tokens = sum(len(lock.tokens) for lock in locks)
-        overlaps = [lock.find_overlapping_holds(self.places) for lock in locks]
+        overlaps = [lock.find_holds_exceeding_capacity(self.places) for lock in locks]
         exclusive = not self.fencing or self.lease_seconds is not None
         evidence: list[Evidence] = []
         for lock, (pairs, _) in zip(locks, overlaps, strict=True):
@@ -202,8 +202,8 @@ class _LockHistory:
         self.observe_row: _Ints = observed[[at for at, one in enumerate(shown) if one is not None]]
         self.observed: list[Any] = [one for one in shown if one is not None]
 
-    def find_overlapping_holds(self, places: int) -> tuple[list[tuple[list[int], int]], float]:
-        """Find each time that a process acquired the lock while `places` other processes held it.
+    def find_holds_exceeding_capacity(self, capacity: int) -> tuple[list[tuple[list[int], int]], float]:
+        """Find each time that a process acquired the lock while `capacity` other processes held it.
 
         A hold is one period of holding the lock, given as an index into `self.acquire`. Return a list of
         (existing holds, new hold) pairs, and the total seconds during which there were too many holders.
@@ -212,13 +212,13 @@ class _LockHistory:
         found: list[tuple[list[int], int]] = []
         seconds = 0.0
         longest: list[int] = []
-        """The `places` holds so far that end last, sorted by their end."""
+        """The `capacity` holds so far that end last, sorted by their end."""
         for hold in np.flatnonzero(self.begin < self.end).tolist():
-            if len(longest) == places and self.begin[hold] < self.end[longest[0]]:
+            if len(longest) == capacity and self.begin[hold] < self.end[longest[0]]:
                 found.append((list(longest), hold))
                 until = min(int(self.end[hold]), int(self.end[longest[0]]), len(time) - 1)
                 seconds += float(time[until] - time[self.begin[hold]]) / 1e9
-            longest = sorted((*longest, hold), key=lambda one: int(self.end[one]))[-places:]
+            longest = sorted((*longest, hold), key=lambda one: int(self.end[one]))[-capacity:]
         return found, seconds
 
     def build_overlap_evidence(self, others: list[int], hold: int) -> Evidence:
@@ -270,7 +270,7 @@ class _LockHistory:
             )[:1]:
                 text = f"{self._describe_operation(rows[other])}, after {self._describe_operation(rows[one])}"
                 found.append(self._build_evidence(kind, text, [int(rows[one]), int(rows[other])]))
-        return found + self._check_observed_tokens()
+        return found + self._check_observed_fencing_tokens()
 
     def check_for_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
         """Return evidence of an acquire that was refused although the lock should have been free.
@@ -292,7 +292,7 @@ class _LockHistory:
         text = f"{self._describe_operation(row)}, although for {seconds:.1f} s no client had acquired it"
         return [self._build_evidence("lock is not free", text, [row])]
 
-    def _check_observed_tokens(self) -> list[Evidence]:
+    def _check_observed_fencing_tokens(self) -> list[Evidence]:
         """Return evidence of an `observe` operation that returned an old fencing token after a newer one had
         been seen."""
         operations = self.history.operations

@@ -79,43 +79,45 @@ class OnlineSetChecker(metaclass=KeepsOldNames):
             return self._check_read(one, op, begun[0]) if op.type == "ok" else None
         return self._record_add_completion(one, op, *begun)
 
-    def _record_add_completion(self, one: _SetState, op: Op, invoked: int, element: Any) -> Violation | None:
+    def _record_add_completion(
+        self, state: _SetState, op: Op, invoked: int, element: Any
+    ) -> Violation | None:
         if op.type == "ok":
-            one.known.setdefault(element)
+            state.known.setdefault(element)
             return None
-        attempts = one.attempts[element]
+        attempts = state.attempts[element]
         attempts.remove(invoked)
         if not attempts:
-            del one.attempts[element]
-        seen = one.seen.get(element)
+            del state.attempts[element]
+        seen = state.seen.get(element)
         if seen is not None and (not attempts or seen < attempts[0]):
             return _build_violation(
                 op, "unexpected", f"{_format_element(element)} had been read at event {seen}"
             )
         return None
 
-    def _check_read(self, one: _SetState, op: Op, known: int) -> Violation | None:
+    def _check_read(self, state: _SetState, op: Op, known: int) -> Violation | None:
         elements = list(map(make_hashable, op.value or ()))
         view = set(elements)
         if len(view) < len(elements):
             twice = next(element for element in elements if elements.count(element) > 1)
             return _build_violation(op, "duplicated", f"it shows {_format_element(twice)} more than once")
-        if not view <= one.attempts.keys():
-            strange = next(element for element in elements if element not in one.attempts)
+        if not view <= state.attempts.keys():
+            strange = next(element for element in elements if element not in state.attempts)
             return _build_violation(
                 op, "unexpected", f"it shows {_format_element(strange)}, which no client had added"
             )
-        if self._linearizable and not view.issuperset(islice(one.known, known)):
-            missing = next(element for element in one.known if element not in view)
+        if self._linearizable and not view.issuperset(islice(state.known, known)):
+            missing = next(element for element in state.known if element not in view)
             return _build_violation(
                 op,
                 "missing",
                 f"{_format_element(missing)} is missing, though it was known when the read began",
             )
-        if not view <= one.known.keys():
-            new = [element for element in elements if element not in one.known]
-            one.known.update(dict.fromkeys(new))
-            one.seen.update(dict.fromkeys(new, op.index))
+        if not view <= state.known.keys():
+            new = [element for element in elements if element not in state.known]
+            state.known.update(dict.fromkeys(new))
+            state.seen.update(dict.fromkeys(new, op.index))
         return None
 
 

@@ -166,7 +166,7 @@ class _PermissionHistory:
                 )
 
     def check_access(self, access: _AccessAttempt) -> Iterator[Anomaly]:
-        chains = list(self._evaluate_permissions(access))
+        chains = list(self._iter_acceptable_decisions_per_permission(access))
         verb = "read" if access.request.mode == "r" else "write"
         what = f"{access.request.user} to {verb} {access.key}"
         if access.is_permitted and not any(chain.may_allow for chain in chains):
@@ -178,7 +178,9 @@ class _PermissionHistory:
             text = f"{access.call} did not permit {what}, although {grants} had allowed it"
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
-    def _evaluate_permissions(self, access: _AccessAttempt) -> Iterator[_AcceptableAccessDecisions]:
+    def _iter_acceptable_decisions_per_permission(
+        self, access: _AccessAttempt
+    ) -> Iterator[_AcceptableAccessDecisions]:
         """For each permission that could apply to the access, yield whether it may allow or deny the access.
 
         A permission could apply if its prefix matches the key, and its role was ever assigned to the user.

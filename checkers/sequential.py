@@ -67,10 +67,10 @@ class Sequential:
         )
 
     def _build_missed_insert_evidence(
-        self, history: History, row: int, key: Any, parts: list[Any], there: list[bool]
+        self, history: History, row: int, key: Any, parts: list[Any], is_present: list[bool]
     ) -> Evidence:
-        seen = there.index(True)
-        missing = there.index(False, seen)
+        seen = is_present.index(True)
+        missing = is_present.index(False, seen)
         return Evidence(
             kind="missing",
             summary=f"{describe.format_process(history, row)} read key {key}, "

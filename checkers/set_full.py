@@ -331,7 +331,7 @@ class _SetHistory:
     def _build_missing_elements_evidence(
         self, kind: str, word: str, elements: Sequence[_ElementTimeline]
     ) -> Evidence:
-        losses = _locate_losses(elements) if kind == "lost" else {}
+        losses = _build_lost_element_details(elements) if kind == "lost" else {}
         # The example is the loss that the details locate, so that a report tells of one element.
         first = self.history.ops[losses["affected"][0]] if losses else None
         one = next(one for one in elements if first is None or one.acknowledged == first)
@@ -386,7 +386,7 @@ class _SetHistory:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"
 
 
-def _locate_losses(elements: Sequence[_ElementTimeline]) -> dict[str, Any]:
+def _build_lost_element_details(elements: Sequence[_ElementTimeline]) -> dict[str, Any]:
     """Return the `Evidence.details` that say where in the history the lost `elements` were lost.
 
     The values are event indices. "First" refers to the lost element that was acknowledged earliest.

@@ -93,7 +93,7 @@ class Unpromised:
 
     def check(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        return _mark_allowed(found) if _is_violation(found) else found
+        return _mark_violation_as_allowed(found) if _is_violation(found) else found
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,7 @@ class FaultExemptionWrapper:
             if _is_violation(earlier):
                 return earlier
         when = f"{fault.kind} at {fault.begin_ns / 1e9:.1f} s"
-        return _mark_allowed(found, f"The promise does not cover what follows the fault {when}.")
+        return _mark_violation_as_allowed(found, f"The promise does not cover what follows the fault {when}.")
 
     def _find_first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that voids the system's guarantee, or None if no fault does.
@@ -215,7 +215,7 @@ class CheckerAllowingUnacknowledgedWrites:
         strict = self.judge.check(_hide_unacknowledged_writes(history))
         if strict.valid in ("invalid", "unknown"):
             return strict
-        return _mark_allowed(found, "Only writes that were never acknowledged are affected.")
+        return _mark_violation_as_allowed(found, "Only writes that were never acknowledged are affected.")
 
 
 def _find_reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
@@ -280,7 +280,7 @@ def _is_evidence_before_event(evidence: Evidence, event: int) -> bool:
     return bool(evidence.operations) and max(evidence.operations) < event
 
 
-def _mark_allowed(verdict: Verdict, reason: str = "") -> Verdict:
+def _mark_violation_as_allowed(verdict: Verdict, reason: str = "") -> Verdict:
     summary = f"{verdict.summary} {reason}".rstrip()
     return msgspec.structs.replace(verdict, valid="allowed", hoped=True, summary=summary)
 

@@ -217,10 +217,10 @@ def _install_signal_handlers(agent: Agent, api: HttpServer) -> None:
             log.warning("leaving took too long")
         await agent.stop(leave=False)
 
-    def on_stop_signal(number: signal.Signals, leave: bool) -> None:
+    def on_stop_signal(received: signal.Signals, leave: bool) -> None:
         if ending:
-            os._exit(128 + number)
-        log.info("caught %s: %s", number.name, "leaving" if leave else "stopping")
+            os._exit(128 + received)
+        log.info("caught %s: %s", received.name, "leaving" if leave else "stopping")
         ending.append(loop.create_task(shut_down(leave)))
 
     async def reload_and_log_errors() -> None:

@@ -111,16 +111,18 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
         )
         return TransactionGenerator(self.write, keys, self.made, self.retired)
 
-    def _copy_with_incremented_write_count(self, at: int) -> TransactionGenerator:
+    def _copy_with_incremented_write_count(self, key_index: int) -> TransactionGenerator:
         """Return a copy of the generator that has counted one more write to `keys[at]`. A key that reaches
         WRITES_PER_KEY is replaced by a new one."""
-        one, made, retired = self.keys[at], self.made, self.retired
+        one, made, retired = self.keys[key_index], self.made, self.retired
         one = _ActiveKey(one.key, one.writes + 1, one.acknowledged)
         if one.writes == WRITES_PER_KEY:
             if one.acknowledged:
                 retired = (*retired, one.key)[-RETIRED:]
             one, made = _ActiveKey(f"t{made}"), made + 1
-        return TransactionGenerator(self.write, (*self.keys[:at], one, *self.keys[at + 1 :]), made, retired)
+        return TransactionGenerator(
+            self.write, (*self.keys[:key_index], one, *self.keys[key_index + 1 :]), made, retired
+        )
 
 
 # The names in earlier releases.

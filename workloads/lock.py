@@ -165,13 +165,13 @@ class LockGenerator(msgspec.Struct, frozen=True):
         key = self.own or f"l{context.random.randrange(KEYS)}"
         return Operation("acquire", None, key, context.random.choice(others), context.time), self
 
-    def _use_or_release_lock(self, one: HeldLock, time: int) -> Step:
-        rest = tuple(other for other in self.held if other is not one)
-        if not one.uses:
+    def _use_or_release_lock(self, lock: HeldLock, time: int) -> Step:
+        rest = tuple(other for other in self.held if other is not lock)
+        if not lock.uses:
             done = msgspec.structs.replace(self, held=rest, over=bool(self.own))
-            return Operation("release", None, one.key, one.process, time), done
-        later = msgspec.structs.replace(one, uses=one.uses - 1, at=time)
-        use = Operation("use", one.token, one.key, one.process, time)
+            return Operation("release", None, lock.key, lock.process, time), done
+        later = msgspec.structs.replace(lock, uses=lock.uses - 1, at=time)
+        use = Operation("use", lock.token, lock.key, lock.process, time)
         return use, msgspec.structs.replace(self, held=(*rest, later))
 
     def update(self, context: Context, event: Op) -> Generator:

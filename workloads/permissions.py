@@ -96,16 +96,20 @@ class PermissionsClient:
             case "remove":
                 await client.remove_role(value["role"])
             case "create":
-                await self._create_tenant(value["users"], value["roles"], enables=value["enable"])
+                await self._create_tenant(
+                    value["users"], value["roles"], enable_access_control=value["enable"]
+                )
             case "ping":
                 await self._kv.read("ping")
             case _:
                 raise ValueError(f"no such operation on permissions: {operation.f}")
         return value
 
-    async def _create_tenant(self, users: Sequence[str], roles: Sequence[str], *, enables: bool) -> None:
+    async def _create_tenant(
+        self, users: Sequence[str], roles: Sequence[str], *, enable_access_control: bool
+    ) -> None:
         try:
-            if enables:
+            if enable_access_control:
                 await self._client.enable_access_control()
             for user in users:
                 await self._client.add_user(user)

@@ -148,20 +148,20 @@ class _ActiveKey(msgspec.Struct, frozen=True):
         before = self.before if self.seen is None else self.seen
         return msgspec.structs.replace(self, seen=value, before=before)
 
-    def build_operation(self, drawn: str, value: int, process: int) -> Operation:
-        match drawn:
+    def build_operation(self, kind: str, value: int, process: int) -> Operation:
+        match kind:
             case "read":
                 return Operation("read", None, self.key, process)
             case "delete" | "write":
-                return Operation("write", None if drawn == "delete" else value, self.key, process)
-        return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
+                return Operation("write", None if kind == "delete" else value, self.key, process)
+        return Operation("cas", [self.seen if kind == "cas" else self.before, value], self.key, process)
 
-    def build_replacement_key(self, number: int) -> _ActiveKey:
+    def build_replacement_key(self, serial_number: int) -> _ActiveKey:
         """Return a new, unused key to replace this one, which has reached its limit on operations.
 
-        The new key has the same prefix, and its name ends with the serial number `number`.
+        The new key has the same prefix, and its name ends with `serial_number`.
         """
-        return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
+        return _ActiveKey(f"{self.home}r{serial_number}", is_deletable=self.is_deletable, home=self.home)
 
 
 def create_initial_keys(prefixes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:

@@ -147,7 +147,7 @@ class RevisionsClient:
                 self._is_watching = True
                 return revision
             case "poll":
-                return await self._poll_notifications(value["pause"], asks_progress=value["progress"])
+                return await self._poll_notifications(value["pause"], request_progress=value["progress"])
         raise ValueError(f"no such operation on a store with revisions: {operation.f}")
 
     async def _read_prefix(self, prefix: str, argument: Any) -> dict[str, Any]:
@@ -162,12 +162,12 @@ class RevisionsClient:
             items = dict(sorted(items.items())[: argument["limit"]])
         return {"revision": revision, "items": {key: list(item) for key, item in items.items()}, **counted}
 
-    async def _poll_notifications(self, pause: float, *, asks_progress: bool) -> list[Mapping[str, Any]]:
+    async def _poll_notifications(self, pause: float, *, request_progress: bool) -> list[Mapping[str, Any]]:
         if not self._is_watching:
             raise Refused(f"{NOT_SENT}: this client has no watch")
         # An error may lose notifications, and the next poll would then look like a gap.
         self._is_watching = False
-        if asks_progress:
+        if request_progress:
             await self._client.request_progress()
         await asyncio.sleep(pause)
         notifications = list(await self._client.receive_notifications(WAIT_SECONDS))

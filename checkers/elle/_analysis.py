@@ -232,7 +232,7 @@ def _should_infer_write_order(options: Options, transaction_count: int) -> bool:
     )
 
 
-class _CycleAnomalies(NamedTuple):
+class _CycleAnomalyReport(NamedTuple):
     """The result of the search for dependency cycles."""
 
     found: list[tuple[str, int, list[cases.AnomalyCase]]]
@@ -248,7 +248,7 @@ class _CycleAnomalies(NamedTuple):
 
 def _find_cycles(
     history: HistoryWithDependencies, forbidden: Collection[str], timeout_ms: int
-) -> _CycleAnomalies:
+) -> _CycleAnomalyReport:
     from splitbrain.checkers.elle import cases, cycles
 
     found: list[tuple[str, int, list[cases.AnomalyCase]]] = []
@@ -274,7 +274,7 @@ def _find_cycles(
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
     if history.unfinished or suspect.unfinished:
         unsure += [name for name in cycles.list_anomalies_needing_write_order() if name not in unsure]
-    return _CycleAnomalies(found, unsure, highest, suspicion is None and history.explained, details)
+    return _CycleAnomalyReport(found, unsure, highest, suspicion is None and history.explained, details)
 
 
 def _explain_why_nothing_to_check(transactions: Transactions, edges: int) -> str:

@@ -171,7 +171,7 @@ class _NonCycleAnomaly:
         return bool(self.columns.low[self.micro] >= 0)
 
     @property
-    def missed_initial_value_as_text(self) -> str:
+    def formatted_missed_initial_value(self) -> str:
         """The key's initial value as text, if the read should have shown it but did not. Otherwise ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
@@ -237,7 +237,7 @@ def _build_intermediate_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
 
 
 def _build_garbage_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
-    if first := anomaly.missed_initial_value_as_text:
+    if first := anomaly.formatted_missed_initial_value:
         return anomaly.build_case(f"{anomaly.read_description}, although {anomaly.key} held {first} at first")
     what = f"{anomaly.format_element(anomaly.other)}, " if anomaly.is_list else ""
     return anomaly.build_case(f"{anomaly.read_description}: {what}which no transaction wrote")

@@ -142,25 +142,25 @@ def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_TransactionBox]:
 
 
 def _compute_arrow_endpoints(
-    boxes: list[_TransactionBox], number: int
+    boxes: list[_TransactionBox], source_index: int
 ) -> tuple[tuple[float, float], tuple[float, float]]:
-    one, other = boxes[number], boxes[(number + 1) % len(boxes)]
+    one, other = boxes[source_index], boxes[(source_index + 1) % len(boxes)]
     if len(boxes) > 2:
         return one.find_border_point(other.centre), other.find_border_point(one.centre)
     # With two boxes, draw the forward arrow above the backward one.
-    shift = (-1 if number == 0 else 1) * min(one.height, other.height) / 4
+    shift = (-1 if source_index == 0 else 1) * min(one.height, other.height) / 4
     (x1, y1), (x2, y2) = one.find_border_point(other.centre), other.find_border_point(one.centre)
     return (x1, y1 + shift), (x2, y2 + shift)
 
 
-def _draw_arrow(boxes: list[_TransactionBox], number: int, edge: str) -> str:
-    (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, number)
+def _draw_arrow(boxes: list[_TransactionBox], source_index: int, edge: str) -> str:
+    (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, source_index)
     colour = _COLOURS.get(edge, "#777")
     return f'<path d="M{x1:.1f} {y1:.1f} L{x2:.1f} {y2:.1f}" stroke="{colour}" marker-end="url(#{edge})"/>'
 
 
-def _draw_label(boxes: list[_TransactionBox], number: int, edge: str) -> str:
-    (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, number)
+def _draw_label(boxes: list[_TransactionBox], source_index: int, edge: str) -> str:
+    (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, source_index)
     x, y = (x1 + x2) / 2, (y1 + y2) / 2 + 4
     colour = _COLOURS.get(edge, "#777")
     at = f'x="{x:.1f}" y="{y:.1f}" text-anchor="middle"'

@@ -137,7 +137,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
-            chosen = self._include_related_transactions(chosen)
+            chosen = self._add_adjacent_and_concurrent_transactions(chosen)
             if chosen.sum() > len(chosen) // 2:
                 break
             history = RwRegisterHistory.from_transactions(self.transactions.select(chosen))
@@ -147,7 +147,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _include_related_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    def _add_adjacent_and_concurrent_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Return a copy of the mask `selected` that also includes the related transactions.
 
         These are added:

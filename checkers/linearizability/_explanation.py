@@ -100,7 +100,7 @@ class ZoneExplainer:
                 self.history,
                 rows,
                 offending_row,
-                assumed_legal_cas_rows=self._find_cas_rows_without_shown_writer(operations),
+                assumed_legal_cas_rows=self._find_cas_rows_whose_writer_is_not_in_evidence(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
@@ -182,7 +182,7 @@ class ZoneExplainer:
             values.append(int(self.columns.observed[writer]))
         return values
 
-    def _find_cas_rows_without_shown_writer(self, evidence_operations: Sequence[int]) -> list[int]:
+    def _find_cas_rows_whose_writer_is_not_in_evidence(self, evidence_operations: Sequence[int]) -> list[int]:
         """Return the compare-and-sets in the evidence whose expected value has no write in the evidence.
 
         `evidence_operations` has the operations that a diagram will draw. The diagram must assume that the
@@ -329,7 +329,7 @@ class ZoneExplainer:
                 f"only later: {self._describe_operation(started_later)}."
             )
             return "Read from the future", summary, [finished_first, started_later]
-        chain = self._find_cas_chain_ends(finished_first, started_later)
+        chain = self._find_first_and_last_cas_between(finished_first, started_later)
         why = f" although {self._format_observed_value(started_later)} had already been replaced"
         if chain and self._format_observed_value(started_later) == describe.format_value_shortened(None):
             why = f": it found no value, although {self._format_written_value(chain[0])} had been written"
@@ -344,7 +344,7 @@ class ZoneExplainer:
             [started_later, *self._find_writer_of_observed_value(started_later), *chain, finished_first],
         )
 
-    def _find_cas_chain_ends(self, later: int, earlier: int) -> list[int]:
+    def _find_first_and_last_cas_between(self, later: int, earlier: int) -> list[int]:
         """Return the first and last of the compare-and-sets between the values that two operations observed.
 
         For example, if the operation `earlier` read 1 and the operation `later` read 4, the result may be

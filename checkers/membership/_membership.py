@@ -73,7 +73,7 @@ class MembershipHistory:
         injected = list_cluster_conditions(history)
         known = injected
         for departure in departures:
-            known = list(_apply_graceful_leave(known, departure))
+            known = list(_mark_node_dead_after_graceful_leave(known, departure))
         return MembershipHistory(names, found, injected, known, departures, end_ns)
 
     @cached_property
@@ -99,7 +99,7 @@ class MembershipHistory:
         it.
         """
         open_since: dict[frozenset[str], int] = {}
-        for condition, following in self._pair_conditions_with_next():
+        for condition, following in self._pair_consecutive_cluster_conditions():
             for component in self._find_fully_connected_groups(condition):
                 open_since.setdefault(component, condition.begin_ns)
             after = self._find_fully_connected_groups(following) if following is not None else []
@@ -111,7 +111,7 @@ class MembershipHistory:
         """Yield (interval, agent) for each period in which `observer` was running but could not reach that
         agent."""
         open_since: dict[str, int] = {}
-        for condition, following in self._pair_conditions_with_next():
+        for condition, following in self._pair_consecutive_cluster_conditions():
             for target in self._find_unreachable_nodes(condition, observer):
                 open_since.setdefault(target, condition.begin_ns)
             after = self._find_unreachable_nodes(following, observer) if following is not None else []
@@ -140,7 +140,7 @@ class MembershipHistory:
         """Return whether none of the nodes can have restarted or left between the two views."""
         return all(self.has_run_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
 
-    def find_agents_informed_of(self, departure: GracefulLeave) -> frozenset[str]:
+    def find_agents_that_must_know_of_leave(self, departure: GracefulLeave) -> frozenset[str]:
         """Return the agents that must have learned that a node left gracefully.
 
         They are the agents that were connected to the node before and while it left. The result is empty
@@ -162,7 +162,9 @@ class MembershipHistory:
         undisturbed = all(self._are_connected(with_it, one) for one in during)
         return others if undisturbed and self._are_connected(others, after[0]) else frozenset()
 
-    def _pair_conditions_with_next(self) -> Iterator[tuple[ClusterCondition, ClusterCondition | None]]:
+    def _pair_consecutive_cluster_conditions(
+        self,
+    ) -> Iterator[tuple[ClusterCondition, ClusterCondition | None]]:
         return zip(self.known, [*self.known[1:], None], strict=True)
 
     def _find_fully_connected_groups(self, condition: ClusterCondition) -> list[frozenset[str]]:
@@ -242,10 +244,10 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
     yield from open_.values()
 
 
-def _apply_graceful_leave(
-    known: list[ClusterCondition], departure: GracefulLeave
+def _mark_node_dead_after_graceful_leave(
+    conditions: list[ClusterCondition], departure: GracefulLeave
 ) -> Iterator[ClusterCondition]:
-    """Yield the cluster states in `known`, changed so that the node of `departure` counts as dead while away.
+    """Yield the cluster `conditions`, changed so that the node of `departure` counts as dead while away.
 
     The node left gracefully. It is dead from the end of its leave until it starts to rejoin.
 
@@ -256,7 +258,7 @@ def _apply_graceful_leave(
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone
         left_ns = back_ns = there_ns
-    for condition in known:
+    for condition in conditions:
         without = replace(condition, dead=condition.dead | {departure.node})
         for begin_ns, end_ns, held in (
             (condition.begin_ns, departure.leaving_ns, [condition]),

@@ -146,18 +146,18 @@ def _read_estimates(history: History) -> Iterator[_RoundTripEstimate]:
             )  # fmt: skip
 
 
-def _build_wrong_estimate_evidence(one: _RoundTripEstimate) -> Evidence:
+def _build_wrong_estimate_evidence(sample: _RoundTripEstimate) -> Evidence:
     return Evidence(
         kind="coordinates",
         summary=(
-            f"{one.observer} believed at {one.end_ns / 1e9:.3f} s that {one.target} is "
-            f"{one.estimate * 1e3:.3g} ms away; it was {one.measured * 1e3:.3g} ms."
+            f"{sample.observer} believed at {sample.end_ns / 1e9:.3f} s that {sample.target} is "
+            f"{sample.estimate * 1e3:.3g} ms away; it was {sample.measured * 1e3:.3g} ms."
         ),
-        operations=one.events,
+        operations=sample.events,
         details={
             "kind": "coordinates",
-            "observer": one.observer,
-            "target": one.target,
-            "error": one.relative_error,
+            "observer": sample.observer,
+            "target": sample.target,
+            "error": sample.relative_error,
         },
     )

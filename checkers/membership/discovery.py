@@ -150,19 +150,19 @@ class _DiscoveryCheck:
                     "unexpected", name, f"found {_format_name(name)}, which no client had registered", look
                 )
 
-    def check_lookups_in_stable_period(self, stretch: StablePeriod, component: frozenset[str]) -> None:
+    def check_lookups_in_stable_period(self, period: StablePeriod, component: frozenset[str]) -> None:
         """Check the service lookups made while a group of nodes stayed connected.
 
-        `component` is the group, and `stretch` is the period. Only lookups at the group's nodes count. Those
-        that began in the first `bound` seconds may be out of date, and are not checked.
+        `component` is the group. Only lookups at the group's nodes count. Those that began in the first
+        `bound` seconds may be out of date, and are not checked.
         """
         bound_ns = self.bound * 1e9
         inside = [
             look
             for look in self.looks
             if look.node in component
-            and look.begin.time >= stretch.begin_ns
-            and look.end.time <= stretch.end_ns
+            and look.begin.time >= period.begin_ns
+            and look.end.time <= period.end_ns
         ]
         for one in self.instances.values():
             there = one.node in component
@@ -172,9 +172,9 @@ class _DiscoveryCheck:
                     continue
                 found = one.name in look.found
                 if found and not there:
-                    last_ns = look.end.time - stretch.begin_ns
+                    last_ns = look.end.time - period.begin_ns
                 since_ns = look.begin.time - bound_ns
-                if since_ns < stretch.begin_ns:
+                if since_ns < period.begin_ns:
                     continue
                 if one.is_on_possibly_replaced_node(self.membership, look.end.time):
                     continue
@@ -192,13 +192,13 @@ class _DiscoveryCheck:
             if last_ns:
                 self.vanished.append(last_ns / 1e9)
 
-    def _record_violation(self, kind: str, name: Any, description: str, look: _Lookup, *others: Op) -> None:
+    def _record_violation(self, kind: str, name: Any, description: str, lookup: _Lookup, *others: Op) -> None:
         if (kind, name) in self.reported:
             return
         self.reported.add((kind, name))
-        events = sorted({op.index for op in (look.begin, look.end, *others)})
-        summary = f"At {look.end.time / 1e9:.3f} s {look.node} {description}."
-        details: dict[str, Any] = {"kind": kind, "node": look.node}
+        events = sorted({op.index for op in (lookup.begin, lookup.end, *others)})
+        summary = f"At {lookup.end.time / 1e9:.3f} s {lookup.node} {description}."
+        details: dict[str, Any] = {"kind": kind, "node": lookup.node}
         self.evidence.append(
             Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )

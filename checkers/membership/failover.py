@@ -151,9 +151,9 @@ class _FailoverCheck:
                 )
 
     def measure_outages(
-        self, answers: Sequence[tuple[Op, Op]], stretch: StablePeriod, component: frozenset[str]
+        self, answers: Sequence[tuple[Op, Op]], period: StablePeriod, component: frozenset[str]
     ) -> None:
-        """Measure the outages in the period `stretch`, and keep the longest in `self.without` (seconds).
+        """Measure the outages in `period`, and keep the longest in `self.without` (seconds).
 
         An outage is a time in which no query from a datacenter found an instance of the service. `answers`
         has the invocation and completion of each query. A datacenter counts only if a majority of its servers
@@ -161,9 +161,9 @@ class _FailoverCheck:
         """
         for datacenter in self.checker.datacenters.values():
             if datacenter.has_server_majority_in(component):
-                found_ns = stretch.begin_ns
+                found_ns = period.begin_ns
                 for asked, answered in answers:
-                    inside = stretch.begin_ns <= answered.time <= stretch.end_ns
+                    inside = period.begin_ns <= answered.time <= period.end_ns
                     if inside and answered.value[1] and asked.node in datacenter.nodes:
                         self.without = max(self.without, (answered.time - found_ns) / 1e9)
                         found_ns = answered.time
@@ -188,12 +188,12 @@ class _FailoverCheck:
         return True
 
     def check_response(
-        self, request: Op, response: Op, stretch: StablePeriod, component: frozenset[str]
+        self, request: Op, response: Op, period: StablePeriod, component: frozenset[str]
     ) -> None:
         """Check that a query returned running instances, and failed over only if its own datacenter had none.
 
         `request` and `response` are the query's invocation and completion. `component` has the nodes that the
-        client's node could reach throughout the period `stretch`. That period must include the `bound`
+        client's node could reach throughout `period`. That period must include the `bound`
         seconds before the query.
         """
         since_ns = request.time - self.checker.bound * 1e9
@@ -215,7 +215,7 @@ class _FailoverCheck:
         )
         datacenters = self.checker.datacenters
         there = {
-            name: _is_any_running(is_running, [one for one in of_it if one.node in datacenter.nodes])
+            name: _is_any_instance_running(is_running, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
             if datacenter.has_server_majority_in(component)
             and (name == own or self._have_been_connected(datacenters[own], datacenter, request.time))
@@ -263,9 +263,9 @@ class _FailoverCheck:
         )
 
 
-def _is_any_running(
-    runs: Callable[[ServiceInstance], bool | None], those: Sequence[ServiceInstance]
+def _is_any_instance_running(
+    is_running: Callable[[ServiceInstance], bool | None], instances: Sequence[ServiceInstance]
 ) -> bool | None:
     """Return whether any of the instances is running, or None if that is unknown."""
-    found = [runs(one) for one in those]
+    found = [is_running(one) for one in instances]
     return True if True in found else None if None in found else False

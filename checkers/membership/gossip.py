@@ -109,31 +109,31 @@ class Gossip:
     def _check_connected_members_appear_alive(
         self,
         membership: MembershipHistory,
-        stretch: StablePeriod,
+        period: StablePeriod,
         component: frozenset[str],
-        found: _GossipFindings,
+        findings: _GossipFindings,
     ) -> None:
         """Check that agents see each other as alive once they have all been connected for `converge`
         seconds."""
         for observer in sorted(component):
             reported: set[str] = set()
             for sample in membership.find_views(
-                observer, stretch.begin_ns + _to_nanoseconds(self.converge), stretch.end_ns
+                observer, period.begin_ns + _to_nanoseconds(self.converge), period.end_ns
             ):
-                found.accurate += 1
+                findings.accurate += 1
                 for target in sorted(component):
                     status = sample.get_status(target)
                     if status in SEEN_ALIVE or target in reported:
                         continue
                     reported.add(target)
                     who = f"They and {len(component) - 2} more" if len(component) > 2 else "The two"
-                    lasted = (sample.begin_ns - stretch.begin_ns) / 1e9
-                    found.add_violation(
+                    lasted = (sample.begin_ns - period.begin_ns) / 1e9
+                    findings.add_violation(
                         "accuracy",
                         f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                         f"although {target} was running. "
                         f"{who} had been connected without a fault for {lasted:.1f} s, "
-                        f"since {_format_seconds(stretch.begin_ns)}",
+                        f"since {_format_seconds(period.begin_ns)}",
                         sample.events,
                         observer,
                         target,
@@ -142,41 +142,41 @@ class Gossip:
     def _check_failure_detected(
         self,
         membership: MembershipHistory,
-        stretch: StablePeriod,
+        period: StablePeriod,
         observer: str,
         target: str,
-        found: _GossipFindings,
+        findings: _GossipFindings,
     ) -> None:
         """Check that `observer` detects the failure of `target`.
 
         Once `target` has been unreachable for `detect` seconds, `observer` must no longer list it as alive.
         """
-        due = stretch.begin_ns + _to_nanoseconds(self.detect)
+        due = period.begin_ns + _to_nanoseconds(self.detect)
         detected: MembershipView | None = None
-        for sample in membership.find_views(observer, *stretch):
+        for sample in membership.find_views(observer, *period):
             status = sample.get_status(target)
             if status not in SEEN_ALIVE and detected is None:
                 detected = sample
-                found.detections.append((sample.end_ns - stretch.begin_ns) / 1e9)
+                findings.detections.append((sample.end_ns - period.begin_ns) / 1e9)
             if sample.begin_ns < due:
                 continue
-            found.complete += 1
+            findings.complete += 1
             if status not in SEEN_ALIVE:
                 continue
             since = (
-                f"although nothing had passed between them since {_format_seconds(stretch.begin_ns)}, "
-                f"{(sample.begin_ns - stretch.begin_ns) / 1e9:.1f} s before"
+                f"although nothing had passed between them since {_format_seconds(period.begin_ns)}, "
+                f"{(sample.begin_ns - period.begin_ns) / 1e9:.1f} s before"
             )
             if detected is None:
                 text = f"{observer} still saw {target} {status} at {_format_sample_time(sample)}, {since}"
-                found.add_violation("completeness", text, sample.events, observer, target)
+                findings.add_violation("completeness", text, sample.events, observer, target)
             else:
                 text = (
                     f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                     f"{since}, and it had been seen "
                     f"{detected.get_status(target)} at {_format_sample_time(detected)}"
                 )
-                found.add_violation(
+                findings.add_violation(
                     "resurrection", text, [*detected.events, *sample.events], observer, target
                 )
             return
@@ -184,17 +184,17 @@ class Gossip:
     def _check_agreement_on_left_or_failed(
         self,
         membership: MembershipHistory,
-        stretch: StablePeriod,
+        period: StablePeriod,
         component: frozenset[str],
-        found: _GossipFindings,
+        findings: _GossipFindings,
     ) -> None:
         """Check that connected agents agree, within `converge` seconds, on whether a member has left or has
         failed."""
         # An earlier view may be outdated, for example if it dates from the other side of a partition.
-        settled_ns = stretch.begin_ns + _to_nanoseconds(self.converge)
+        settled_ns = period.begin_ns + _to_nanoseconds(self.converge)
         outside = sorted(set(membership.nodes) - component)
         left: dict[str, MembershipView] = {}
-        views = (view for observer in sorted(component) for view in membership.find_views(observer, *stretch))
+        views = (view for observer in sorted(component) for view in membership.find_views(observer, *period))
         for sample in sorted(views, key=lambda view: view.begin_ns):
             for name in outside:
                 known = left.get(name)
@@ -202,35 +202,35 @@ class Gossip:
                     if sample.begin_ns >= settled_ns and sample.get_status(name) == "left":
                         left.setdefault(name, sample)
                     continue
-                found.agreed += 1
+                findings.agreed += 1
                 if sample.get_status(name) == "failed":
                     del left[name]  # report it only once
-                    found.add_violation(
+                    findings.add_violation(
                         "agreement",
                         f"{sample.observer} saw {name} failed at "
                         f"{_format_sample_time(sample)}, although {known.observer} "
                         f"saw it left at {_format_sample_time(known)}, and the two had been "
                         "connected without a fault since "
-                        f"{_format_seconds(stretch.begin_ns)}",
+                        f"{_format_seconds(period.begin_ns)}",
                         [*known.events, *sample.events],
                         sample.observer,
                         name,
                     )
 
     def _check_graceful_leave(
-        self, membership: MembershipHistory, departure: GracefulLeave, found: _GossipFindings
+        self, membership: MembershipHistory, departure: GracefulLeave, findings: _GossipFindings
     ) -> None:
         """Check that the agents which were connected to a departing member do not see it as failed."""
         if departure.left_ns is None:
             return
         since = departure.left_ns + _to_nanoseconds(self.converge)
-        for observer in sorted(membership.find_agents_informed_of(departure)):
+        for observer in sorted(membership.find_agents_that_must_know_of_leave(departure)):
             for sample in membership.find_views(observer, since, departure.back_ns):
                 if not membership.has_run_throughout(observer, departure.leaving_ns, sample.end_ns):
                     break
-                found.left += 1
+                findings.left += 1
                 if sample.get_status(departure.node) == "failed":
-                    found.add_violation(
+                    findings.add_violation(
                         "leaving",
                         f"{observer} saw {departure.node} failed at "
                         f"{_format_sample_time(sample)}, although it had left "
@@ -242,7 +242,7 @@ class Gossip:
                     break
 
     def _check_incarnations(
-        self, membership: MembershipHistory, observer: str, found: _GossipFindings
+        self, membership: MembershipHistory, observer: str, findings: _GossipFindings
     ) -> None:
         """Check the incarnation numbers in the successive member lists of `observer`.
 
@@ -253,7 +253,7 @@ class Gossip:
         alive: dict[str, MembershipView] = {}
         for sample in membership.find_views(observer, 0, membership.end_ns):
             for target, incarnation in sample.incarnations.items():
-                found.incarnations += 1
+                findings.incarnations += 1
                 before = last.get(target)
                 apart = before is not None and before.events[1] < sample.events[0]
                 if (
@@ -272,7 +272,7 @@ class Gossip:
                         and sample.end_ns < seen.begin_ns + _to_nanoseconds(self.remember)
                     )
                     if fell or again:
-                        found.add_violation(
+                        findings.add_violation(
                             "incarnation" if fell else "resurrection",
                             f"{observer} saw {target} {status} in incarnation {incarnation} at "
                             f"{_format_sample_time(sample)}, after it had seen it "
@@ -292,45 +292,45 @@ class Gossip:
         self,
         history: History,
         membership: MembershipHistory,
-        found: _GossipFindings,
+        findings: _GossipFindings,
         converged: float | None,
         doubts: list[str],
         bounds: str,
     ) -> Verdict:
         validities: list[Validity] = ["valid"]
-        if found.evidence:
+        if findings.evidence:
             validities.append("invalid")
-            summary = found.evidence[0].summary
+            summary = findings.evidence[0].summary
         elif doubts:
             validities.append("unknown")
             summary = doubts[0]
         else:
             measured = [f"converged {converged:.1f} s after the last heal"] if converged is not None else []
-            if found.detections:
-                measured.append(f"slowest detection {max(found.detections):.1f} s")
+            if findings.detections:
+                measured.append(f"slowest detection {max(findings.detections):.1f} s")
             summary = f"{len(membership.samples)} views agree with what happened; " + ", ".join(measured)
         ignored = sorted({op.f for op, _ in history.nemesis} - FAULTS - OBSERVATIONS)
         return Verdict(
             checker=self.name,
             valid=pick_most_severe_validity(validities),
             summary=f"{summary.rstrip('.')}; {bounds}.",
-            evidence=found.evidence[:EVIDENCE_MAX],
+            evidence=findings.evidence[:EVIDENCE_MAX],
             details={
                 "samples": len(membership.samples),
                 "nodes": list(membership.nodes),
-                "violations": len(found.evidence),
-                "violations by kind": dict(Counter(str(one.details["kind"]) for one in found.evidence)),
+                "violations": len(findings.evidence),
+                "violations by kind": dict(Counter(str(one.details["kind"]) for one in findings.evidence)),
                 "doubts": doubts,
-                **build_details_if_only_late(found.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_details_if_only_late(findings.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "detect seconds bound": self.detect,
                 "converge seconds bound": self.converge,
                 "converged seconds": converged,
-                "detections seconds": sorted(round(seconds, 3) for seconds in found.detections),
-                "views judged for accuracy": found.accurate,
-                "views judged for completeness": found.complete,
-                "members judged for agreement": found.agreed,
-                "views judged for leaving": found.left,
-                "incarnations judged": found.incarnations,
+                "detections seconds": sorted(round(seconds, 3) for seconds in findings.detections),
+                "views judged for accuracy": findings.accurate,
+                "views judged for completeness": findings.complete,
+                "members judged for agreement": findings.agreed,
+                "views judged for leaving": findings.left,
+                "incarnations judged": findings.incarnations,
                 "views with a suspect": sum("suspect" in one.view.values() for one in membership.samples),
                 "views with a failure": sum("failed" in one.view.values() for one in membership.samples),
                 "formula": self.formula,

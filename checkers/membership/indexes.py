@@ -101,13 +101,17 @@ class _LookupIndexCheck:
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 
-    def check_indexes_never_decrease(self, lives: ServerIncarnations | None) -> Iterator[Evidence]:
+    def check_indexes_never_decrease(self, incarnations: ServerIncarnations | None) -> Iterator[Evidence]:
         operations = self.history.operations
         sequences: dict[Any, list[int]] = {}
         for row in self.rows:
             event = int(operations.invoke[row])
-            life = None if lives is None else lives.find_incarnation(self.history.ops[event].node, event)
-            if lives is None or life is not None:
+            life = (
+                None
+                if incarnations is None
+                else incarnations.find_incarnation(self.history.ops[event].node, event)
+            )
+            if incarnations is None or life is not None:
                 sequences.setdefault((int(operations.key[row]), life), []).append(row)
         for mine in sequences.values():
             indexes = [self.index[row] for row in mine]

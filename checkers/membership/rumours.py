@@ -229,32 +229,37 @@ class _UserEventCheck:
                         )
 
     def _check_event_delivered_in_time(
-        self, one: _FiredEvent, end: Op, node: str, stretch: StablePeriod, looks: list[_DeliveredEventsReport]
+        self,
+        fired_event: _FiredEvent,
+        end: Op,
+        node: str,
+        period: StablePeriod,
+        reports: list[_DeliveredEventsReport],
     ) -> None:
         due = end.time + int(self.checker.spread * 1e9)
-        inside = [look for look in looks if look.end.time <= stretch.end_ns]
+        inside = [look for look in reports if look.end.time <= period.end_ns]
         # An event was delivered by the end of the first sample that lists it.
-        first = next((look for look in inside if one.name in look.names), None)
+        first = next((look for look in inside if fired_event.name in look.names), None)
         missed = next((look for look in inside if look is first or look.begin.time >= due), None)
         if missed is first or missed is None:
             if first is not None and first.begin.time <= due:
                 self.seconds.append(max(0, first.end.time - end.time) / 1e9)
             else:
-                self.unseen += due <= stretch.end_ns
+                self.unseen += due <= period.end_ns
             return
-        kind = "late" if any(one.name in look.names for look in looks) else "lost"
+        kind = "late" if any(fired_event.name in look.names for look in reports) else "lost"
         after = (missed.begin.time - end.time) / 1e9
         text = (
-            f"had not delivered {_format_name(one.name)}, which {one.node} had fired by "
+            f"had not delivered {_format_name(fired_event.name)}, which {fired_event.node} had fired by "
             f"{_format_time(end)}, {after:.1f} s "
             f"before, although the two had been connected without a fault"
         )
-        self._record_violation(kind, text, missed, one.begin, end)
+        self._record_violation(kind, text, missed, fired_event.begin, end)
 
-    def _record_violation(self, kind: str, problem: str, look: _DeliveredEventsReport, *others: Op) -> None:
-        events = sorted({op.index for op in (look.begin, look.end, *others)})
-        details: dict[str, Any] = {"kind": kind, "node": look.node}
-        summary = f"At {_format_time(look.end)} {look.node} {problem}."
+    def _record_violation(self, kind: str, problem: str, report: _DeliveredEventsReport, *others: Op) -> None:
+        events = sorted({op.index for op in (report.begin, report.end, *others)})
+        details: dict[str, Any] = {"kind": kind, "node": report.node}
+        summary = f"At {_format_time(report.end)} {report.node} {problem}."
         self.evidence.append(
             Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )

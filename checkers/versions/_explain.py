@@ -50,7 +50,7 @@ class VersionDescriber:
     def get_key(self, version: int) -> int | str | None:
         return self.history.keys[int(self.versions.key[version])]
 
-    def format_key_suffix(self, version: int) -> str:
+    def format_on_key_phrase(self, version: int) -> str:
         """Return " on key x" for the version's key, or "" if it has none."""
         key = self.get_key(version)
         return "" if key is None else f" on key {key}"
@@ -59,7 +59,7 @@ class VersionDescriber:
         """Return the index in the history of the operation's invocation."""
         return int(self.history.operations.invoke[self.versions.registers.row[operation]])
 
-    def list_with_observed_writes(self, operations: list[int], offending_operation: int) -> list[int]:
+    def add_writers_of_observed_values(self, operations: list[int], offending_operation: int) -> list[int]:
         """Return `operations` plus the writes whose values they read, to give the evidence some context.
 
         The write that `offending_operation` read is not added.

@@ -93,7 +93,7 @@ def find_overwrites(
             following[version] = ends[by[version]]
             ends[by[version]] = version
         else:
-            _keep_two_smallest(began[key[version]], since[version])
+            _update_two_smallest_values(began[key[version]], since[version])
     for event in range(horizon - 1, -1, -1):
         version = begins[event]
         if version >= 0:
@@ -108,7 +108,7 @@ def find_overwrites(
             k = key[version]
             over[version], over_by[version] = there[k], there_first[k]
             next_number[version] = least_number[k]
-            _keep_two_smallest(began[k], since[version])
+            _update_two_smallest_values(began[k], since[version])
             version = following[version]
     for k in range(keys):
         if not repeated[k]:
@@ -138,7 +138,7 @@ def find_overwrites(
 
 
 @njit(cache=True, nogil=True)
-def _keep_two_smallest(pair: NDArray[np.int64], value: int) -> None:
+def _update_two_smallest_values(pair: NDArray[np.int64], value: int) -> None:
     """Update `pair`, which holds the two smallest values so far in ascending order, with a new value."""
     if value < pair[0]:
         pair[1] = pair[0]

@@ -315,7 +315,7 @@ class RevisionLog:
     def _add_put(self, change: KeyChange) -> None:
         witness, write = change.witness, self._puts.get((change.key, change.value))
         if write is None or write.call.begun.index > witness.last_index:
-            self._report_unexpected_change(change)
+            self._record_unexpected_change_anomaly(change)
         elif write.revision is None:
             self._assign_revision(write, change.revision, witness)
         elif write.revision != change.revision:
@@ -337,8 +337,8 @@ class RevisionLog:
         if is_possible:
             self._changes.setdefault((change.revision, change.key), change)
         else:
-            self._report_unexpected_change(change)
+            self._record_unexpected_change_anomaly(change)
 
-    def _report_unexpected_change(self, change: KeyChange) -> None:
+    def _record_unexpected_change_anomaly(self, change: KeyChange) -> None:
         text = f"{change.witness} shows {change}, which no write can have made"
         self.anomalies.append(Anomaly("unexpected change", text, (change.witness,)))

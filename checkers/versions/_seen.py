@@ -27,11 +27,11 @@ def build_operation_version_columns(session: Column, versions: VersionHistory) -
     writes = (written >= 0) & part
     of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), versions.number[observed])
     of_write = np.where(repeated, number_of_row, versions.number[written])
-    session_key_id = assign_pair_ids(session, columns.key)
+    session_key_id = assign_ids_to_distinct_pairs(session, columns.key)
     return OperationVersionColumns(
         session=session,
         place=session_key_id,
-        spot=assign_pair_ids(session_key_id, observed),
+        spot=assign_ids_to_distinct_pairs(session_key_id, observed),
         observes=observes,
         writes=writes,
         observed_by=np.where(repeated, horizon, versions.by[observed]),
@@ -61,7 +61,7 @@ def find_session_guarantee_violations(
     )
 
 
-def assign_pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
+def assign_ids_to_distinct_pairs(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
     """Number the distinct pairs `(one[i], other[i])` from 0, and return the array of those numbers."""
     if not len(one):
         return np.empty(0, np.int64)

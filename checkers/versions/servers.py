@@ -227,8 +227,8 @@ class _EvidenceBuilder:
         )
         writer = describer.get_writer(newer)
         text = (
-            f"{describer.describe_operation(earlier_read)}{describer.format_key_suffix(newer)}, "
-            f"and then {describer.describe_operation(read)}{describer.format_key_suffix(version)}; but "
+            f"{describer.describe_operation(earlier_read)}{describer.format_on_key_phrase(newer)}, "
+            f"and then {describer.describe_operation(read)}{describer.format_on_key_phrase(version)}; but "
         )
         if versions.over[version] < versions.since[newer]:
             successor = int(versions.over_by[version])
@@ -251,10 +251,10 @@ class _EvidenceBuilder:
     def _build_evidence(self, kind: str, read: int, description: str, operations: list[int]) -> Evidence:
         describer, node = self.describer, self.nodes[read]
         version = int(self.versions.registers.observed[read])
-        operations = describer.list_with_observed_writes(operations, read)
+        operations = describer.add_writers_of_observed_values(operations, read)
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{node} broke {kind}{describer.format_key_suffix(version)}: {description}.",
+            summary=f"{node} broke {kind}{describer.format_on_key_phrase(version)}: {description}.",
             operations=describer.list_event_indices(operations),
             accused=describer.get_invocation_index(read),
             key=describer.get_key(version),

@@ -49,7 +49,7 @@ from splitbrain.checkers._common.initial_values import annotate_with_initial_val
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import (
-    assign_pair_ids,
+    assign_ids_to_distinct_pairs,
     build_operation_version_columns,
     find_session_guarantee_violations,
 )
@@ -241,7 +241,7 @@ class _SessionCheck:
         position = np.zeros(len(columns.row), np.int64)
         first = np.searchsorted(self.session[rows], self.session[rows])
         position[rows] = np.arange(len(rows)) - first
-        place = assign_pair_ids(self.session, np.where(writes, columns.key, -1))
+        place = assign_ids_to_distinct_pairs(self.session, np.where(writes, columns.key, -1))
         place_rows = rows[np.lexsort((columns.start[rows], place[rows]))]
         places = int(place.max()) + 1
         key_of_place = np.zeros(places, np.int64)
@@ -367,7 +367,7 @@ class _SessionCheck:
         describer = self.describer
 
         def explain_constraint(version: int, operation: int) -> tuple[str, list[int]]:
-            before = self._find_previous_access(operation, version)
+            before = self._find_previous_operation_on_version(operation, version)
             had = (
                 describer.describe_operation(before)
                 if before >= 0
@@ -387,7 +387,7 @@ class _SessionCheck:
             self._build_evidence(guarantee, cycle[-1][0], text, operations, offending_operation)
         ]
 
-    def _find_previous_access(self, operation: int, version: int) -> int:
+    def _find_previous_operation_on_version(self, operation: int, version: int) -> int:
         """Return the latest operation before `operation`, in the same session, that wrote or observed
         `version`. Return -1 if there is none."""
         columns = self.versions.registers
@@ -399,10 +399,10 @@ class _SessionCheck:
         self, kind: str, version: int, description: str, operations: list[int], offending_operation: int
     ) -> Evidence:
         describer = self.describer
-        operations = describer.list_with_observed_writes(operations, offending_operation)
+        operations = describer.add_writers_of_observed_values(operations, offending_operation)
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
+            summary=f"{kind.capitalize()}{describer.format_on_key_phrase(version)}: {description}.",
             operations=describer.list_event_indices(operations),
             accused=describer.get_invocation_index(offending_operation),
             key=describer.get_key(version),

@@ -172,7 +172,7 @@ def _build_stale_read_evidence(
     return Evidence(
         kind="stale-read",
         summary=(
-            f"Stale read{describer.format_key_suffix(version)}: {describer.describe_operation(read)}, "
+            f"Stale read{describer.format_on_key_phrase(version)}: {describer.describe_operation(read)}, "
             f"at least {seconds:.3f} s and {behind} "
             f"versions after that was overwritten: {describer.describe_operation(witness)}."
         ),

@@ -410,7 +410,7 @@ class _WatchCheck:
         describer = self.describer
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
+            summary=f"{kind.capitalize()}{describer.format_on_key_phrase(version)}: {description}.",
             operations=describer.list_event_indices(operations),
             key=describer.get_key(version),
             details={"kind": kind, "operations": describer.describe_operations(operations)},

@@ -39,7 +39,7 @@ PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
 
-class _GoNamesForErrorMessages(NamedTuple):
+class _ConsulRuleTypeAndFieldName(NamedTuple):
     """The names of a rule's Go type and of its name field in Consul, needed to reproduce Consul's error
     messages."""
 
@@ -47,14 +47,14 @@ class _GoNamesForErrorMessages(NamedTuple):
     name: str
 
 
-_NAMED: Mapping[NamedResource, _GoNamesForErrorMessages] = {
-    "agent": _GoNamesForErrorMessages("AgentRule", "Node"),
-    "key": _GoNamesForErrorMessages("KeyRule", "Prefix"),
-    "node": _GoNamesForErrorMessages("NodeRule", "Name"),
-    "service": _GoNamesForErrorMessages("ServiceRule", "Name"),
-    "session": _GoNamesForErrorMessages("SessionRule", "Node"),
-    "event": _GoNamesForErrorMessages("EventRule", "Event"),
-    "query": _GoNamesForErrorMessages("PreparedQueryRule", "Prefix"),
+_NAMED: Mapping[NamedResource, _ConsulRuleTypeAndFieldName] = {
+    "agent": _ConsulRuleTypeAndFieldName("AgentRule", "Node"),
+    "key": _ConsulRuleTypeAndFieldName("KeyRule", "Prefix"),
+    "node": _ConsulRuleTypeAndFieldName("NodeRule", "Name"),
+    "service": _ConsulRuleTypeAndFieldName("ServiceRule", "Name"),
+    "session": _ConsulRuleTypeAndFieldName("SessionRule", "Node"),
+    "event": _ConsulRuleTypeAndFieldName("EventRule", "Event"),
+    "query": _ConsulRuleTypeAndFieldName("PreparedQueryRule", "Prefix"),
 }
 _ENTERPRISE = ("key", "node", "service")
 

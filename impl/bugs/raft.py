@@ -285,9 +285,9 @@ class CountsNonvotersForLease(Raft):
     def _has_quorum_contact(self) -> bool:
         return bool(self._call_with_nonvoters_as_voters(super()._has_quorum_contact))
 
-    def _call_with_nonvoters_as_voters(self, question: Any, *arguments: Any) -> Any:
+    def _call_with_nonvoters_as_voters(self, method: Any, *arguments: Any) -> Any:
         voting, self._voting_progress = self._voting_progress, list(self._progress.values())
-        answer = question(*arguments)
+        answer = method(*arguments)
         self._voting_progress = voting
         return answer
 

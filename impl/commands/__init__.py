@@ -88,10 +88,12 @@ def _run_command(command: Command, arguments: Sequence[str]) -> int:
         return 130  # the shell's convention for SIGINT
 
 
-def _format_command_list(known: dict[str, Command], group: str) -> str:
+def _format_command_list(commands: dict[str, Command], group: str) -> str:
     """Format the direct subcommands of `group` for the help text, one per line."""
     inner = {
-        name: command for name, command in known.items() if name.rpartition(" ")[0] == group and name != group
+        name: command
+        for name, command in commands.items()
+        if name.rpartition(" ")[0] == group and name != group
     }
     width = max(map(len, inner), default=0)
     head = (

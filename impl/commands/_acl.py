@@ -36,12 +36,12 @@ def make_command_group(name: str, summary: str) -> Command:
     return Command(name, summary)
 
 
-def call_with_error_prefix(what: str, do: Callable[[], Result]) -> Result:
-    """Call `do` and return its result. If it raises CommandFailed, prefix the message with `what`."""
+def call_with_error_prefix(prefix: str, action: Callable[[], Result]) -> Result:
+    """Call `action` and return its result. If it raises CommandFailed, prefix the message with `prefix`."""
     try:
-        return do()
+        return action()
     except CommandFailed as error:
-        raise CommandFailed(f"{what}: {error}") from error
+        raise CommandFailed(f"{prefix}: {error}") from error
 
 
 def expand_id_prefix(client: Client, kind: str, part: str) -> str:
@@ -184,26 +184,26 @@ def print_acl_object(arguments: Arguments, value: Any, pretty: Callable[[Any, bo
         print_line("\n".join(pretty(value, arguments["meta"] if "meta" in arguments.flags else False)))
 
 
-def format_hash_and_indexes(thing: Mapping[str, Any], width: int) -> Iterator[str]:
-    yield f"{'Hash:':<{width}}{base64.b64decode(thing['Hash']).hex()}"
-    yield f"{'Create Index:':<{width}}{thing['CreateIndex']}"
-    yield f"{'Modify Index:':<{width}}{thing['ModifyIndex']}"
+def format_hash_and_indexes(acl_object: Mapping[str, Any], width: int) -> Iterator[str]:
+    yield f"{'Hash:':<{width}}{base64.b64decode(acl_object['Hash']).hex()}"
+    yield f"{'Create Index:':<{width}}{acl_object['CreateIndex']}"
+    yield f"{'Modify Index:':<{width}}{acl_object['ModifyIndex']}"
 
 
-def format_links_and_identities(thing: Mapping[str, Any]) -> Iterator[str]:
+def format_links_and_identities(token_or_role: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that list the policies, roles and identities of a token or role."""
     for kind in ("Policies", "Roles"):
-        if thing.get(kind):
+        if token_or_role.get(kind):
             yield f"{kind}:"
-            yield from (f"   {link['ID']} - {link['Name']}" for link in thing[kind])
-    if thing.get("ServiceIdentities"):
+            yield from (f"   {link['ID']} - {link['Name']}" for link in token_or_role[kind])
+    if token_or_role.get("ServiceIdentities"):
         yield "Service Identities:"
-        for one in thing["ServiceIdentities"]:
+        for one in token_or_role["ServiceIdentities"]:
             where = ", ".join(one.get("Datacenters") or ["all"])
             yield f"   {one['ServiceName']} (Datacenters: {where})"
-    if thing.get("NodeIdentities"):
+    if token_or_role.get("NodeIdentities"):
         yield "Node Identities:"
-        for one in thing["NodeIdentities"]:
+        for one in token_or_role["NodeIdentities"]:
             yield f"   {one['NodeName']} (Datacenter: {one['Datacenter']})"
 
 

@@ -128,9 +128,9 @@ def _update_token(arguments: Arguments) -> None:
 
 
 def _reject_mixed_replace_and_append_flags(
-    flag: str, new: Sequence[AclObject], more: Sequence[AclObject]
+    flag: str, replacements: Sequence[AclObject], additions: Sequence[AclObject]
 ) -> None:
-    if new and more:
+    if replacements and additions:
         raise CommandFailed(
             f"Cannot combine -{flag} flags, which replace, with -append-{flag} flags, which add"
         )

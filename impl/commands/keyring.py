@@ -51,15 +51,15 @@ def _run_keyring_command(arguments: Arguments) -> None:
         raise CommandFailed(f"error: {error}") from error
 
 
-def _format_keyring(ring: Mapping[str, Any], which: str) -> str:
+def _format_keyring(ring: Mapping[str, Any], field_name: str) -> str:
     """Format the encryption keys of one gossip pool, each with the number of members that have it.
 
-    `ring` is the pool's JSON from the keyring endpoint. `which` is the field to list: "Keys" or
+    `ring` is the pool's JSON from the keyring endpoint. `field_name` is the field to list: "Keys" or
     "PrimaryKeys".
     """
     lines = ["", "WAN:" if ring["WAN"] else f"{ring['Datacenter']} (LAN):"]
     lines += [f"  ===> {name}: {message}" for name, message in ring.get("Messages", {}).items()]
-    lines += [f"  {key} [{count}/{ring['NumNodes']}]" for key, count in ring[which].items()]
+    lines += [f"  {key} [{count}/{ring['NumNodes']}]" for key, count in ring[field_name].items()]
     return "\n".join(lines)
 
 

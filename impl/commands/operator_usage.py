@@ -39,20 +39,20 @@ def _print_service_usage(arguments: Arguments) -> None:
 
 
 def _print_usage_table(
-    title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool
+    title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], all_datacenters: bool
 ) -> None:
     """Print a table of service usage under a title.
 
-    The first column of `rows` is the datacenter. If `everywhere` is true, the table covers all datacenters
-    and ends with a row of totals. Otherwise the first column is left out.
+    The first column of `rows` is the datacenter. If `all_datacenters` is true, the table covers all
+    datacenters and ends with a row of totals. Otherwise the first column is left out.
     """
     shown = [columns, *rows]
-    if everywhere:
+    if all_datacenters:
         sums = [
             str(sum(map(int, column))) if column[0].isdecimal() else "" for column in zip(*rows, strict=True)
         ]
         shown += [("", "", ""), ("Total", *sums[1:])]
-    print_line(f"\n{title}\n{format_table(shown if everywhere else [row[1:] for row in shown], gap=6)}")
+    print_line(f"\n{title}\n{format_table(shown if all_datacenters else [row[1:] for row in shown], gap=6)}")
 
 
 COMMANDS = (

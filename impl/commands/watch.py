@@ -69,11 +69,13 @@ def _send_blocking_query(client: Client, path: str, query: dict[str, Any]) -> tu
     return answer.index, answer.body
 
 
-def _run_handler_command(words: Sequence[str], shell: bool, found: Any, index: int) -> bool:
+def _run_handler_command(words: Sequence[str], shell: bool, handler_input: Any, index: int) -> bool:
     command = [os.environ.get("SHELL") or "/bin/sh", "-c", " ".join(words)] if shell else list(words)
     environment = {**os.environ, "CONSUL_INDEX": str(index)}
     try:
-        done = subprocess.run(command, input=json.dumps(found).encode() + b"\n", env=environment, check=False)
+        done = subprocess.run(
+            command, input=json.dumps(handler_input).encode() + b"\n", env=environment, check=False
+        )
     except OSError as error:
         print_error(f"Error starting handler: {command[0]}: {error.strerror}")
         return False

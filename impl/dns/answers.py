@@ -172,23 +172,23 @@ def _build_formerr_response(wire: bytes) -> bytes | None:
 
 def _encode_response_within_limit(
     response: dns.message.Message,
-    found: Sequence[AnswerRecords],
-    room: int,
+    answers: Sequence[AnswerRecords],
+    bytes_max: int,
     count_max: int,
     *,
     enable_truncate: bool,
 ) -> bytes:
-    """Encode `response` with as many of the answers in `found` as fit into `room` bytes, up to `count_max`.
+    """Encode `response` with as many of the `answers` as fit into `bytes_max` bytes, up to `count_max`.
 
     If only some answers fit, the response is still usable. So, as in Consul, its TC (truncated) flag is set
     only if `enable_truncate` is true. If no answer fits, the flag is always set, because the client must
     retry over TCP.
     """
-    count = min(len(found), count_max, room // RECORD_BYTES_MIN)
+    count = min(len(answers), count_max, bytes_max // RECORD_BYTES_MIN)
     while True:
-        if count < len(found) and (enable_truncate or not count):
+        if count < len(answers) and (enable_truncate or not count):
             response.flags |= dns.flags.TC
-        some = found[:count]
+        some = answers[:count]
         response.answer = _group_rrsets(one.answer for one in some)
         response.additional = _group_rrsets(one.additional for one in some if one.additional is not None)
         try:
@@ -197,9 +197,9 @@ def _encode_response_within_limit(
         except dns.exception.TooBig:
             count //= 2
             continue
-        if len(wire) <= room or not count:
+        if len(wire) <= bytes_max or not count:
             return wire
-        count = min(count - 1, count * room // len(wire))
+        count = min(count - 1, count * bytes_max // len(wire))
 
 
 def _group_rrsets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
@@ -497,15 +497,15 @@ def _parse_ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | N
         return None
 
 
-def _to_dns_name(text: str, below: Name = dns.name.root) -> Name | None:
-    """Convert dot-separated text to a DNS name under the domain `below`, or return None if the name is
+def _to_dns_name(text: str, domain: Name = dns.name.root) -> Name | None:
+    """Convert dot-separated text to a DNS name under the domain `domain`, or return None if the name is
     invalid.
 
     Characters other than dots, such as backslashes, are taken literally.
     """
     labels = text.removesuffix(".").split(".")
     try:
-        return Name([*(label.encode() for label in labels), *below.labels])
+        return Name([*(label.encode() for label in labels), *domain.labels])
     except dns.exception.DNSException:
         return None
 

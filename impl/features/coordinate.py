@@ -152,8 +152,8 @@ class CoordinateBody(msgspec.Struct, frozen=True, rename="pascal"):
     token: str = ""
 
 
-def _coordinate_to_json(place: NodeCoordinate) -> dict[str, Any]:
-    return {"Node": place.node, "Segment": "", "Coord": place.coordinate}
+def _coordinate_to_json(row: NodeCoordinate) -> dict[str, Any]:
+    return {"Node": row.node, "Segment": "", "Coord": row.coordinate}
 
 
 async def _list_datacenter_coordinates(exchange: Exchange) -> Response:

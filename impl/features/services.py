@@ -280,18 +280,18 @@ def add_service_and_check_definitions(
 
 
 @contextlib.contextmanager
-def _add_definition_name_to_errors(key: str, number: int, given: Any) -> Iterator[None]:
+def _add_definition_name_to_errors(key: str, position: int, definition: Any) -> Iterator[None]:
     """Re-raise a validation error as a ValueError that says which service or check definition is invalid.
 
-    `given` is the definition, and `key` is the configuration key that holds it. The message starts with the
-    key and the definition's name, as in "services: web: ...". A definition without a name is identified by
-    its position, `number`.
+    `key` is the configuration key that holds `definition`. The message starts with the key and the
+    definition's name, as in "services: web: ...". A definition without a name is identified by its
+    `position`.
     """
     try:
         yield
     except (HttpError, ValueError) as error:
-        name = given.get("name") if isinstance(given, dict) else None
-        which = f"{key}, number {number}" if name is None else f"{key}: {name}"
+        name = definition.get("name") if isinstance(definition, dict) else None
+        which = f"{key}, number {position}" if name is None else f"{key}: {name}"
         raise ValueError(f"{which}: {error}") from None
 
 
@@ -399,8 +399,8 @@ async def _authorize_and_get_service_json(exchange: Exchange, id_: str) -> dict[
     return _service_to_json(exchange, one)
 
 
-def _add_content_hash(shown: dict[str, Any]) -> dict[str, Any]:
-    return {**shown, "ContentHash": compute_content_hash(shown)}
+def _add_content_hash(service_json: dict[str, Any]) -> dict[str, Any]:
+    return {**service_json, "ContentHash": compute_content_hash(service_json)}
 
 
 async def _set_service_maintenance(exchange: Exchange) -> Response:
@@ -545,17 +545,17 @@ async def _get_service_health_by_name(exchange: Exchange) -> Response:
     return _make_health_response(exchange, SEVERITY[worst], worst, shown)
 
 
-def _make_health_response(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
+def _make_health_response(exchange: Exchange, code: int, reason: str, json_body: object) -> Response:
     """Build the response of a health endpoint.
 
-    `code` is the HTTP status; load balancers look at nothing else. The body is `shown` as JSON, or `reason`
-    if the client asked for plain text.
+    `code` is the HTTP status; load balancers look at nothing else. The body is `json_body` as JSON, or
+    `reason` if the client asked for plain text.
     """
     accepted = any(name == b"accept" and value.startswith(b"text/plain") for name, value in exchange.headers)
     why = (b"x-consul-reason", reason.encode())
     if exchange.parameters.get("format", "text" if accepted else "") == "text":
         return Response(code, (TEXT, why), reason.encode())
-    return exchange.respond_with_json(shown, why)._replace(status=code)
+    return exchange.respond_with_json(json_body, why)._replace(status=code)
 
 
 def _aggregate_service_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:

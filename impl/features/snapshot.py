@@ -216,12 +216,12 @@ def _check_nesting_depth(table: str, rows: Sequence[Any]) -> None:
 
 
 def _decode_state_in_steps(
-    schemas: Sequence[Schema[Any]], state: bytes, ready: _DecodedSnapshotState
+    schemas: Sequence[Schema[Any]], state: bytes, decoded: _DecodedSnapshotState
 ) -> Iterator[None]:
-    """Decode a snapshot's `state` into the tables of `ready`, yielding between steps so that other work can
+    """Decode a snapshot's `state` into the tables of `decoded`, yielding between steps so that other work can
     run.
 
-    The Raft indexes of every row are set to `ready.index`. Raises GarbledSnapshot if the state is invalid.
+    The Raft indexes of every row are set to `decoded.index`. Raises GarbledSnapshot if the state is invalid.
     """
     keys = {schema.name: schema.key for schema in schemas}
     stamps = {
@@ -231,14 +231,14 @@ def _decode_state_in_steps(
         _check_nesting_depth(chunk.table, chunk.rows)
         for name in stamps[chunk.table]:
             # The rows are not shared yet, so mutate them. Avoid a Python loop: there may be a million.
-            deque(map(force_setattr, chunk.rows, repeat(name), repeat(ready.index)), maxlen=0)
-        ready.tables[chunk.table].update(zip(map(keys[chunk.table], chunk.rows), chunk.rows, strict=True))
+            deque(map(force_setattr, chunk.rows, repeat(name), repeat(decoded.index)), maxlen=0)
+        decoded.tables[chunk.table].update(zip(map(keys[chunk.table], chunk.rows), chunk.rows, strict=True))
         yield
-    if why := find_inconsistency(ready.tables):
+    if why := find_inconsistency(decoded.tables):
         raise GarbledSnapshot(why)
-    for name, rows in ready.tables.items():
+    for name, rows in decoded.tables.items():
         yield
-        ready.tables[name] = SortedDict(rows)
+        decoded.tables[name] = SortedDict(rows)
 
 
 def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:

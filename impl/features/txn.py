@@ -278,12 +278,12 @@ _ROWS = {
 
 
 def _run_catalog_operation(
-    store: Store, index: int, operation: Operation, after: int
+    store: Store, index: int, operation: Operation, kv_result_count: int
 ) -> Sequence[CatalogResult]:
     """Run a transaction's operation on a node, service or check.
 
-    Return the affected row as the only result, or no result for a deletion. `after` is the number of
-    key/value results that the transaction has produced so far. It is stored in the result, so that the
+    Return the affected row as the only result, or no result for a deletion. `kv_result_count` is the number
+    of key/value results that the transaction has produced so far. It is stored in the result, so that the
     response can list all results in order. Raises _OperationFailed or InvalidChange.
     """
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
@@ -306,7 +306,7 @@ def _run_catalog_operation(
     if verb in ("set", "cas"):
         rows.put(store, index, wanted)
         there = rows.get(store, wanted)
-    return (CatalogResult(after, **{kind: there}),)
+    return (CatalogResult(kv_result_count, **{kind: there}),)
 
 
 def _make_kv_result_without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
@@ -400,7 +400,7 @@ class _ErrorJson(msgspec.Struct, frozen=True, rename="pascal"):
 async def _handle_txn_request(exchange: Exchange) -> Response:
     operations, failures = _parse_operations(exchange, await _read_body(exchange))
     if failures:
-        return _make_outcome_response(exchange, TransactionResult(failures=failures))
+        return _make_transaction_response(exchange, TransactionResult(failures=failures))
     if is_read_only(operations):
         reply = await exchange.send_request(ReadOnlyTransaction(operations), non_blocking=True)
         about = {
@@ -412,9 +412,9 @@ async def _handle_txn_request(exchange: Exchange) -> Response:
             "Backend": 0,
             "ResultsFilteredByACLs": reply.filtered,
         }
-        response = _make_outcome_response(exchange, reply.result, about)
+        response = _make_transaction_response(exchange, reply.result, about)
         return response._replace(headers=(*response.headers, *make_freshness_headers(reply)))
-    return _make_outcome_response(exchange, await exchange.apply_command(Transaction(operations)))
+    return _make_transaction_response(exchange, await exchange.apply_command(Transaction(operations)))
 
 
 async def _read_body(exchange: Exchange) -> bytes:
@@ -478,20 +478,22 @@ def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
     return Operation(given.verb, given.key, value, given.flags, given.index, given.session)
 
 
-def _make_outcome_response(
-    exchange: Exchange, outcome: TransactionResult, about: Mapping[str, Any] = MappingProxyType({})
+def _make_transaction_response(
+    exchange: Exchange, outcome: TransactionResult, extra_fields: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
     """Build the HTTP response to a transaction: its results, or its errors with status 409.
 
-    The fields of `about` are added to the JSON body. A read-only transaction passes its query metadata there.
+    `extra_fields` are added to the JSON body. A read-only transaction passes its query metadata there.
     """
     if not outcome.failures:
         results: list[dict[str, Any]] = [{"KV": kv.pair_to_json(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):
             results.insert(found.after, _catalog_result_to_json(exchange, found))
-        return exchange.respond_with_json({"Results": results, "Errors": None, **about})
+        return exchange.respond_with_json({"Results": results, "Errors": None, **extra_fields})
     errors = [_ErrorJson(failed.operation, failed.what) for failed in outcome.failures]
-    return exchange.respond_with_json({"Results": None, "Errors": errors, **about})._replace(status=409)
+    return exchange.respond_with_json({"Results": None, "Errors": errors, **extra_fields})._replace(
+        status=409
+    )
 
 
 def _catalog_result_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:

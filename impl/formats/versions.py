@@ -18,12 +18,12 @@ class _VersionField(msgspec.Struct):
     version: int = 1
 
 
-def format_newer_version_error(found: int, known: int) -> str:
+def format_newer_version_error(found: int, newest_supported: int) -> str:
     """Return the error message for data in a format that is too new.
 
-    `found` is the data's format version, and `known` is the newest one that this release can read.
+    `found` is the data's format version, and `newest_supported` is the newest one that this release can read.
     """
-    return f"format version {found} is newer, and this program knows version {known}: {USE_NEWER}"
+    return f"format version {found} is newer, and this program knows version {newest_supported}: {USE_NEWER}"
 
 
 def to_versioned_dict(content: msgspec.Struct, version: int) -> dict[str, Any]:

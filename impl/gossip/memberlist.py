@@ -94,9 +94,9 @@ class Memberlist(Swim):
         self._gossip_stopped_ns: int | None = None
         """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
         # Each ticker starts at a random offset, so that nodes started together do not stay in lockstep.
-        self._schedule_staggered_first_tick(config.probe_interval_ns, self._on_probe_timer)
-        self._schedule_staggered_first_tick(config.gossip_interval_ns, self._on_gossip_timer)
-        self._push_pull_timer = self._schedule_staggered_first_tick(
+        self._schedule_first_tick_with_jitter(config.probe_interval_ns, self._on_probe_timer)
+        self._schedule_first_tick_with_jitter(config.gossip_interval_ns, self._on_gossip_timer)
+        self._push_pull_timer = self._schedule_first_tick_with_jitter(
             config.push_pull_interval_ns, self._on_push_pull_timer
         )
 
@@ -177,7 +177,7 @@ class Memberlist(Swim):
         self._advance_clock(now_ns)
         self._streams.pop(token).done(reason or "no answer")
 
-    def _schedule_staggered_first_tick(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
+    def _schedule_first_tick_with_jitter(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
         return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
     def _add_copy_on_write_members(self, nodes: Mapping[str, Node]) -> None:
@@ -190,7 +190,7 @@ class Memberlist(Swim):
         interval_ns = formulas.compute_push_pull_interval_ns(
             self.config.push_pull_interval_ns, len(self._table)
         )
-        self._push_pull_timer = self._schedule_staggered_first_tick(interval_ns, self._on_push_pull_timer)
+        self._push_pull_timer = self._schedule_first_tick_with_jitter(interval_ns, self._on_push_pull_timer)
 
     def _advance_clock(self, now_ns: int) -> None:
         self._now = max(self._now, now_ns)

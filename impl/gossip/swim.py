@@ -151,7 +151,7 @@ class Swim:
                 return
         if not moves and not self._is_alive_update_newer(node, update):
             return
-        update = self._cap_incarnation(update, node)
+        update = self._limit_incarnation_jump(update, node)
         node = self._table.get_mutable(node)
         self._cancel_suspicion(node)
         self._broadcast(update)
@@ -200,7 +200,7 @@ class Swim:
             return 0 < reclaim_ns < self._now - node.changed_ns
         return node.state is LEFT
 
-    def _cap_incarnation(self, update: Update, node: Node) -> Update:
+    def _limit_incarnation_jump(self, update: Update, node: Node) -> Update:
         """Return `update` with its incarnation limited to `INCARNATION_STEP_MAX` above that of `node`.
 
         `node` is the local record of the member that the update is about. A larger jump also causes a
@@ -219,7 +219,7 @@ class Swim:
             return
         if node is None or update.incarnation < node.incarnation:
             return
-        update = self._cap_incarnation(update, node)
+        update = self._limit_incarnation_jump(update, node)
         node = self._table.get_mutable(node)
         node.incarnation = update.incarnation
         pending = self._suspicion_timers.get(node.name)
@@ -267,7 +267,7 @@ class Swim:
             return
         if node is None or update.incarnation < node.incarnation:
             return
-        update = self._cap_incarnation(update, node)
+        update = self._limit_incarnation_jump(update, node)
         node = self._table.get_mutable(node)
         self._cancel_suspicion(node)
         node.incarnation = update.incarnation

@@ -98,10 +98,10 @@ def _normalize_field_names(value: Any, kind: inspect.Type) -> Any:
     return value
 
 
-def _check_nesting_depth(value: Any, left: int) -> None:
-    """Raise ValueError if `value` is nested more than `left` levels deep."""
+def _check_nesting_depth(value: Any, levels_left: int) -> None:
+    """Raise ValueError if `value` is nested more than `levels_left` levels deep."""
     if isinstance(value, dict | list):
-        if not left:
+        if not levels_left:
             raise ValueError(f"a value is nested more than {DEPTH_MAX} levels deep")
         for one in value.values() if isinstance(value, dict) else value:
-            _check_nesting_depth(one, left - 1)
+            _check_nesting_depth(one, levels_left - 1)

@@ -154,9 +154,9 @@ class _Parser:
 
 
 def _make_comparison(
-    path: tuple[str, ...], asked: Callable[[Any, str], bool], value: str, negated: bool
+    path: tuple[str, ...], compare: Callable[[Any, str], bool], value: str, negated: bool
 ) -> Predicate:
-    return lambda item: asked(_select_field(item, path), value) is not negated
+    return lambda item: compare(_select_field(item, path), value) is not negated
 
 
 def _select_field(item: Any, path: tuple[str, ...]) -> Any:

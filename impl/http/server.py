@@ -103,11 +103,11 @@ class _HttpProtocolWithLimits(HttpToolsProtocol):
             self._deadline.cancel()
             self._deadline = None
 
-    def _send_error_and_close(self, answer: bytes) -> None:
+    def _send_error_and_close(self, response: bytes) -> None:
         if not self.transport.is_closing():
             # otherwise the client would take it for the pending response
             if self.cycle is None or self.cycle.response_complete:
-                self.transport.write(answer)
+                self.transport.write(response)
             self.transport.close()
 
     def on_headers_complete(self) -> None:
@@ -174,12 +174,12 @@ class HttpServer:
             await asyncio.wait(list(self._state.tasks), timeout=CLOSE_SECONDS)
 
 
-def _set_socket_permissions(path: str, where: HttpConfig) -> None:
+def _set_socket_permissions(path: str, config: HttpConfig) -> None:
     """Give a Unix socket its configured owner and mode."""
-    if where.socket_owner != (-1, -1):
-        os.chown(path, *where.socket_owner)
-    if where.socket_mode is not None:
-        os.chmod(path, where.socket_mode)
+    if config.socket_owner != (-1, -1):
+        os.chown(path, *config.socket_owner)
+    if config.socket_mode is not None:
+        os.chmod(path, config.socket_mode)
 
 
 class _CloseOnConnectProtocol(asyncio.Protocol):

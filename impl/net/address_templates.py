@@ -259,7 +259,7 @@ def _add_offset_to_address(one: Interface, amount: int, *, within_network: bool)
     return one._replace(address=ipaddress.ip_interface(f"{ip}/{network.prefixlen}"))
 
 
-def _look_up_ignoring_case(known: dict[str, _Value], name: str) -> _Value:
-    if name.lower() not in known:
-        raise ValueError(f"{name!r} is none of {', '.join(known)}")
-    return known[name.lower()]
+def _look_up_ignoring_case(table: dict[str, _Value], name: str) -> _Value:
+    if name.lower() not in table:
+        raise ValueError(f"{name!r} is none of {', '.join(table)}")
+    return table[name.lower()]

@@ -134,7 +134,7 @@ class BootstrapContext(ServerContext, Protocol):
     @property
     def bootstrapper(self) -> Bootstrapper: ...
 
-    async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result: ...
+    async def call_server(self, address: Address, request: ServerRequest[Result]) -> Result: ...
 
 
 def _get_bootstrapper(server: ServerContext) -> Bootstrapper:
@@ -213,9 +213,9 @@ class Bootstrapper:
             )
             self._driver.bootstrap(configuration)
 
-    async def _save_paxos_state(self, ledger: PaxosState) -> None:
-        await self._disk.replace(FILE, msgspec.msgpack.encode(to_versioned_dict(ledger, FORMAT_VERSION)))
-        self._ledger = ledger
+    async def _save_paxos_state(self, state: PaxosState) -> None:
+        await self._disk.replace(FILE, msgspec.msgpack.encode(to_versioned_dict(state, FORMAT_VERSION)))
+        self._ledger = state
 
     # --- Proposing
 

@@ -508,8 +508,8 @@ class Driver:
         # Wake the blocking queries, so that they move to the new leader.
         self.machine.store.wake_all_watches()
 
-    def _fail_read_barrier(self, number: int) -> None:
-        future = self._reads.get(number)
+    def _fail_read_barrier(self, read_id: int) -> None:
+        future = self._reads.get(read_id)
         if future is not None and not future.done():
             future.set_exception(NotLeader(self.core.leader))
 

@@ -212,16 +212,16 @@ class AclGuard:
             return self._require_unexpired(known.identity)
         return await self._fetch_identity(secret, known)
 
-    async def _fetch_identity(self, secret: str, known: _CachedIdentity | None) -> ResolvedToken | None:
+    async def _fetch_identity(self, secret: str, cached: _CachedIdentity | None) -> ResolvedToken | None:
         where = Options(self._config.primary_datacenter, "stale")
         try:
             identity = (await self._request(ResolveToken(secret, self._config.datacenter), where)).result
         except RequestFailed as error:
             log.error("cannot resolve a token: %s", error)
-            if known is None or self._acl.down_policy in ("allow", "deny"):
+            if cached is None or self._acl.down_policy in ("allow", "deny"):
                 self._cache.pop(secret, None)
                 return None
-            identity = known.identity
+            identity = cached.identity
         self._cache.pop(secret, None)
         if identity is None:
             raise RequestFailed(NOT_FOUND, FailureCode.DENIED)

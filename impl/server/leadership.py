@@ -90,7 +90,7 @@ class LeaderTaskSupervisor:
 
     async def _run_tasks_while_leader(self) -> None:
         while True:
-            await self._wait_for_leadership_change(leads=True)
+            await self._wait_for_leadership_change(until_leader=True)
             try:
                 await self._driver.wait_for_read_barrier()  # an entry of this term is committed, and applied
             except ProposalRefused:
@@ -98,28 +98,30 @@ class LeaderTaskSupervisor:
                 continue
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(self._run_leader_task_with_retries(duty)) for duty in self._duties]
-                await self._wait_for_leadership_change(leads=False)
+                await self._wait_for_leadership_change(until_leader=False)
                 for task in tasks:
                     task.cancel()
 
-    async def _wait_for_leadership_change(self, leads: bool) -> None:
-        """Wait until this server becomes the leader or, if `leads` is false, until its leadership ends.
+    async def _wait_for_leadership_change(self, until_leader: bool) -> None:
+        """Wait until this server is the leader or, if `until_leader` is false, until its leadership ends.
 
         A new term or a restored snapshot also counts as the end of its leadership.
         """
         core, store = self._driver.core, self.store
         began = core.term, store.generation
-        while (core.role is Role.LEADER and (leads or (core.term, store.generation) == began)) is not leads:
+        while (
+            core.role is Role.LEADER and (until_leader or (core.term, store.generation) == began)
+        ) is not until_leader:
             self._changed.clear()
             await self._changed.wait()
 
-    async def _run_leader_task_with_retries(self, duty: Duty) -> None:
+    async def _run_leader_task_with_retries(self, task: Duty) -> None:
         while True:
             try:
-                await duty(self)
+                await task(self)
                 return  # the duty is finished
             except (ProposalRefused, LeadershipLost) as error:
-                log.debug("%s: %s", duty, error)
+                log.debug("%s: %s", task, error)
                 await self.clock.sleep(RETRY_NS)
             except Exception as error:
                 self._driver.stop_with_error(

@@ -130,7 +130,7 @@ class LocalState:
             for probe in wanted.values():
                 self._install_check(probe)
             self._copy_service_name_and_tags_to_checks(service)
-        self._mark_changed()
+        self._notify_of_registration_change()
 
     async def deregister_service(self, id_: str) -> bool:
         """Remove a service and its checks, and return whether it existed. Raises OSError."""
@@ -143,7 +143,7 @@ class LocalState:
             del self.services[id_]
             for check in sorted(gone):
                 self._uninstall_check(check)
-        self._mark_changed()
+        self._notify_of_registration_change()
         return True
 
     async def add_check(self, probe: CheckSpec, token: str = "") -> None:
@@ -154,7 +154,7 @@ class LocalState:
                 self.services, probes, registrars={make_service_or_check_key(probe): token}
             )
             self._install_check(probe)
-        self._mark_changed()
+        self._notify_of_registration_change()
 
     async def remove_check(self, id_: str) -> bool:
         """Remove a check, and return whether it existed. Raises OSError."""
@@ -163,7 +163,7 @@ class LocalState:
                 return False
             await self._persist_registrations(self.services, self._probes, {id_})
             self._uninstall_check(id_)
-        self._mark_changed()
+        self._notify_of_registration_change()
         return True
 
     async def reload_definitions(self, config: AgentConfig) -> None:
@@ -191,7 +191,7 @@ class LocalState:
                     self._install_check(probe)
             for service in wanted.values():
                 self._copy_service_name_and_tags_to_checks(service)
-        self._mark_changed()
+        self._notify_of_registration_change()
 
     def _find_check_ids(self, service: str) -> set[str]:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
@@ -239,7 +239,7 @@ class LocalState:
         await self._ports.disk.replace(FILE, msgspec.msgpack.encode(to_versioned_dict(kept, FORMAT_VERSION)))
         self._registration_tokens = tokens
 
-    def _mark_changed(self) -> None:
+    def _notify_of_registration_change(self) -> None:
         self._changes += 1
         self._changed.set()
         self.next_change.set()
@@ -335,7 +335,7 @@ class LocalState:
             self._critical_since_ns.setdefault(id_, self._ports.clock.monotonic_ns())
         if status != old.status:
             log.info("check %s is %s: %s", id_, status, re.sub(r"://[^/\s]*@", "://", output))  # no passwords
-            self._mark_changed()
+            self._notify_of_registration_change()
 
     async def reap_critical_services(self) -> None:
         """Periodically deregister each service that has a check which has been critical for too long.
@@ -523,6 +523,6 @@ class LocalState:
             task.cancel()
 
 
-def _describe_registration(part: catalog.Register) -> str:
-    names = [*(one.name for one in part.services), *(one.name for one in part.checks)]
+def _describe_registration(registration: catalog.Register) -> str:
+    names = [*(one.name for one in registration.services), *(one.name for one in registration.checks)]
     return ", ".join(names) or "the node"

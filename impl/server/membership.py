@@ -221,14 +221,14 @@ class RaftMembershipManager:
         change = choose_configuration_change(
             configuration,
             self._build_cluster_view(alive, row.autopilot),
-            cleans_up=row.autopilot.cleanup_dead_servers,
+            remove_dead_servers=row.autopilot.cleanup_dead_servers,
             voters_min=row.autopilot.min_quorum,
         )
         if change is not None:
             return change
         known = {(one.id, one.address) for one in configuration.servers}
         strangers = [server for server in alive if (server.id, server.address_text) not in known]
-        ours = await asyncio.gather(*(self._can_join(server, row.id) for server in strangers))
+        ours = await asyncio.gather(*(self._can_add_server_to_raft(server, row.id) for server in strangers))
         # AddNonvoter does not demote a voter whose address has changed.
         return next(
             (
@@ -259,7 +259,7 @@ class RaftMembershipManager:
             ),
         )
 
-    async def _can_join(self, server: ServerInfo, own_cluster: str) -> bool:
+    async def _can_add_server_to_raft(self, server: ServerInfo, own_cluster: str) -> bool:
         """Contact `server`, and return whether it may be added to Raft.
 
         It must respond, have the id that it advertises in gossip, and not belong to another cluster.

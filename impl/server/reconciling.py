@@ -41,37 +41,37 @@ class ServerHealthView:
 
 
 def choose_configuration_change(
-    configuration: Configuration, known: ServerHealthView, *, cleans_up: bool, voters_min: int
+    configuration: Configuration, health: ServerHealthView, *, remove_dead_servers: bool, voters_min: int
 ) -> ConfigurationChange | None:
     """Return the next change of the Raft configuration, or None if none is needed.
 
     A change promotes a non-voter or removes a server. It is skipped if it would leave the cluster without a
-    responsive quorum. `known` is the leader's view of the servers' health.
+    responsive quorum. `health` is the leader's view of the servers' health.
 
-    If `cleans_up` is true, dead non-voters are removed. A dead voter is removed too, but only if the number
-    of voters is even and greater than both 2 and `voters_min`. Regardless of these two settings, a dead
-    server is removed if it blocks the removal of a leaving server (rule 1 of this module).
+    If `remove_dead_servers` is true, dead non-voters are removed. A dead voter is removed too, but only if
+    the number of voters is even and greater than both 2 and `voters_min`. Regardless of these two settings, a
+    dead server is removed if it blocks the removal of a leaving server (rule 1 of this module).
     """
 
-    answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
+    answering = health.answering - health.failed  # either Raft or gossip may notice a failure first
 
     def would_keep_quorum(change: ConfigurationChange) -> bool:
         voters = apply_change(configuration, change).voters
         return 2 * sum(voter in answering for voter in voters) > len(voters)
 
     servers, voters = configuration.servers, configuration.voters
-    dead = [server for server in servers if server.id not in known.alive | known.heard]
-    gone = [server for server in servers if server.id in known.gone and server.id not in known.alive]
+    dead = [server for server in servers if server.id not in health.alive | health.heard]
+    gone = [server for server in servers if server.id in health.gone and server.id not in health.alive]
     wanted: list[ConfigurationChange] = [
         AddVoter(server.id, server.address)
         for server in servers
-        if server.id in known.steady and not server.voter
+        if server.id in health.steady and not server.voter
     ]
     removable = [RemoveServer(server.id) for server in gone if voters != (server.id,)]
     wanted += removable
     if removable:  # removing a leaving server may need the dead ones removed first
         wanted += [RemoveServer(server.id) for server in dead if server not in gone]
-    if cleans_up:
+    if remove_dead_servers:
         wanted += [RemoveServer(server.id) for server in dead if not server.voter]
         if len(voters) % 2 == 0 and len(voters) > max(2, voters_min):
             wanted += [RemoveServer(server.id) for server in dead if server.voter]
@@ -102,7 +102,7 @@ class NonVoterStabilityTracker:
         self._healthy_since_ns: dict[str, int] = {}
 
     def record_health_and_find_promotable(
-        self, newcomers: Iterable[NonVoterHealth], autopilot: AutopilotConfig, now_ns: int
+        self, non_voters: Iterable[NonVoterHealth], autopilot: AutopilotConfig, now_ns: int
     ) -> frozenset[str]:
         """Record the non-voters' health, and return the ids of those that are ready for promotion."""
         needed_ns = autopilot.server_stabilization_ns
@@ -112,7 +112,7 @@ class NonVoterStabilityTracker:
         silence_ns = max(autopilot.last_contact_threshold_ns, self._heartbeats_ns)
         healthy = {
             one.id
-            for one in newcomers
+            for one in non_voters
             if one.alive
             and one.missing is not None
             and one.missing <= autopilot.max_trailing_logs

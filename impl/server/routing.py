@@ -182,13 +182,13 @@ class Router:
         except _RetryableError as error:
             raise error.failure from None
 
-    async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result:
+    async def call_server(self, address: Address, request: ServerRequest[Result]) -> Result:
         """Send a request to one specific server.
 
         Raises ServerUnreachable, ConnectionLost or RequestFailed.
         """
         reply: Reply[Result] = await self._clients.call(
-            address, inquiry, DEFAULT, True, self._config.rpc_client_timeout_ns
+            address, request, DEFAULT, True, self._config.rpc_client_timeout_ns
         )
         return reply.result
 

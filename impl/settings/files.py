@@ -145,28 +145,28 @@ def validate_and_flatten(parsed: dict[str, Any], source: str, warnings: list[str
     return {**old, **settings}
 
 
-def _flatten_keys(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
+def _flatten_keys(given: dict[str, Any], prefix: str, errors: list[str]) -> Iterator[tuple[str, Any]]:
     """Yield (dotted key, value) for each known configuration key in the nested object `given`.
 
     `prefix` is the dotted path of `given` itself. An error message for each unknown key or malformed section
-    is appended to `wrong`.
+    is appended to `errors`.
     """
     for name, value in given.items():
         path = prefix + name
         if path not in KEYS and path not in SECTIONS:
             path = path.lower()
         key = KEYS.get(path)
-        if value is None or len(wrong) >= _PROBLEMS_MAX:
+        if value is None or len(errors) >= _PROBLEMS_MAX:
             continue
         if key is None and path not in SECTIONS:
-            wrong.append(describe_unknown_key((prefix + name)[:100]))
+            errors.append(describe_unknown_key((prefix + name)[:100]))
         elif key is None:
             inner = _unwrap_single_element(value)
             if isinstance(inner, dict):
-                yield from _flatten_keys(inner, f"{path}.", wrong)
+                yield from _flatten_keys(inner, f"{path}.", errors)
             else:
                 shown = "it" if path.startswith("acl") else _format_short_repr(value)  # it may be a token
-                wrong.append(f"{path}: {shown} is not one object")
+                errors.append(f"{path}: {shown} is not one object")
         else:
             yield path, _coerce_value(key, value)
 

@@ -348,10 +348,10 @@ def _build_config(
     return config, read.keys_read
 
 
-def _read_choice(reader: _SettingsReader, key: str, default: str, known: Iterable[str]) -> str:
+def _read_choice(reader: _SettingsReader, key: str, default: str, choices: Iterable[str]) -> str:
     text = reader.get_text(key).lower() or default
-    if text not in known:
-        raise BrokenConfig(f"{key}: {text!r} is none of {', '.join(known)}")
+    if text not in choices:
+        raise BrokenConfig(f"{key}: {text!r} is none of {', '.join(choices)}")
     return text
 
 

@@ -125,7 +125,7 @@ class Storage:
         Raises ValueError if the entries leave a gap, if a snapshot covers one of them, or if
         `install_snapshot` is currently discarding the log.
         """
-        self._check_not_failed()
+        self._raise_if_disk_failed()
         self._check_entries_can_be_appended(entries)
         if hard_state is not None:
             self._hard_state = hard_state
@@ -147,7 +147,7 @@ class Storage:
         is done. A snapshot that is not newer than the current one is ignored.
         """
         async with self._installing:
-            self._check_not_failed()
+            self._raise_if_disk_failed()
             if snapshot.index <= self._snapshot_index:
                 return
             self._is_discarding_log = self._terms.term_at(snapshot.index) != snapshot.term
@@ -170,7 +170,7 @@ class Storage:
         self._remove_segments([segment.number for segment in dropped])
 
     async def _write_pending_records(self) -> None:
-        self._check_not_failed()
+        self._raise_if_disk_failed()
         if not self._pending_hard_state and not self._pending_entries:
             return
         newest = self._segments[-1]
@@ -188,15 +188,17 @@ class Storage:
         self._next_batch += 1
         newest.record_batch(len(data), batch.entries)
 
-    async def _begin_segment(self, kept: list[LiveSegment], restart: tuple[int, int] | None) -> None:
+    async def _begin_segment(
+        self, kept: list[LiveSegment], snapshot_position: tuple[int, int] | None
+    ) -> None:
         """Create a new segment file, and write the pending records to it.
 
         `kept` lists the older segments that remain part of the log. If a snapshot replaces the whole log,
-        `restart` is that snapshot's (index, term). Otherwise it is None.
+        `snapshot_position` is that snapshot's (index, term). Otherwise it is None.
         """
         number = self._segments[-1].number + 1 if self._segments else 1
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)
-        batch = Batch(self._hard_state, restart, self._take_pending_entries())
+        batch = Batch(self._hard_state, snapshot_position, self._take_pending_entries())
         data = encode_segment_header(header) + encode_batch(batch, number, self._next_batch)
         await self._replace_file(format_segment_file_name(number), data)
         self._next_batch += 1
@@ -218,7 +220,7 @@ class Storage:
             with self._mark_storage_failed_on_error(format_segment_file_name(number)):
                 self._disk.remove(format_segment_file_name(number))
 
-    def _check_not_failed(self) -> None:
+    def _raise_if_disk_failed(self) -> None:
         if self._failure is not None:
             raise DiskFailed(self._failure.file, self._failure.errno, f"{self._failure.why} (earlier)")
 

@@ -47,7 +47,7 @@ def make_certificate_authority(name: str, days: int, domains: Sequence[str] = ()
     subject = _make_x509_name(name or f"Consul Agent CA {serial}")
     builder = _make_certificate_builder(subject, subject, key.public_key(), serial, days)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-    builder = builder.add_extension(_make_key_usage(signs=True), critical=True)
+    builder = builder.add_extension(_make_key_usage(is_authority=True), critical=True)
     own = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     builder = builder.add_extension(
         x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own), critical=False
@@ -72,7 +72,7 @@ def make_certificate(
         _make_x509_name(name), signer.subject, key.public_key(), x509.random_serial_number(), days
     )
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-    builder = builder.add_extension(_make_key_usage(signs=False), critical=True)
+    builder = builder.add_extension(_make_key_usage(is_authority=False), critical=True)
     builder = builder.add_extension(
         x509.AuthorityKeyIdentifier.from_issuer_public_key(signer_key.public_key()), critical=False
     )
@@ -116,16 +116,16 @@ def _make_certificate_builder(
     )
 
 
-def _make_x509_name(common: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common[:COMMON_NAME_MAX])])
+def _make_x509_name(common_name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name[:COMMON_NAME_MAX])])
 
 
-def _make_key_usage(*, signs: bool) -> x509.KeyUsage:
+def _make_key_usage(*, is_authority: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
-        key_cert_sign=signs,
-        crl_sign=signs,
-        key_encipherment=not signs,
+        key_cert_sign=is_authority,
+        crl_sign=is_authority,
+        key_encipherment=not is_authority,
         content_commitment=False,
         data_encipherment=False,
         key_agreement=False,

@@ -112,14 +112,14 @@ class RunningWatchState:
         )
         return not known or self.result != before
 
-    def _build_handler_input(self, found: Any, known: int) -> Any:
-        if found and self._plan.type in ("key", "keyprefix"):
-            pairs = [{"Session": "", **pair} for pair in found]
+    def _build_handler_input(self, result: Any, previous_index: int) -> Any:
+        if result and self._plan.type in ("key", "keyprefix"):
+            pairs = [{"Session": "", **pair} for pair in result]
             return pairs[0] if self._plan.type == "key" else pairs
         if self._plan.type == "event":
-            indexes = [_compute_event_index(event["ID"]) for event in found]
-            return found[indexes.index(known) + 1 :] if known in indexes else found
-        return found
+            indexes = [_compute_event_index(event["ID"]) for event in result]
+            return result[indexes.index(previous_index) + 1 :] if previous_index in indexes else result
+        return result
 
 
 def _compute_event_index(id_: str) -> int:

@@ -97,11 +97,11 @@ def _check_read_bounds(
         f": {certain[one]} adds had completed before it began, and {possible[one]} had begun by its end."
     )
     return calls.build_violation(
-        "Out of bounds", summary, [*_select_adds_to_show(adds[: possible[one]]), at], at
+        "Out of bounds", summary, [*_list_adds_unless_too_many(adds[: possible[one]]), at], at
     )
 
 
-def _select_adds_to_show(adds: NDArray[np.int64]) -> list[int]:
+def _list_adds_unless_too_many(adds: NDArray[np.int64]) -> list[int]:
     return adds.tolist() if len(adds) <= SHOWN_MAX else []
 
 
@@ -123,7 +123,7 @@ def _build_impossible_read_violation(
     if higher_read < 0:
         summary = f"{calls.describe(impossible_read)}, but all adds have one amount, and cannot sum to that."
         return calls.build_violation(
-            "Out of bounds", summary, [*_select_adds_to_show(adds), impossible_read], impossible_read
+            "Out of bounds", summary, [*_list_adds_unless_too_many(adds), impossible_read], impossible_read
         )
     subject = np.zeros(len(calls), np.bool_)
     subject[adds] = subject[[higher_read, impossible_read]] = True
@@ -137,7 +137,7 @@ def _build_impossible_read_violation(
     if alone < 0:
         reads = np.flatnonzero(~are_adds & (calls.finish <= calls.finish[impossible_read]))
     return calls.build_violation(
-        "Went back", f"{summary}.", [*_select_adds_to_show(adds), *reads.tolist()], impossible_read
+        "Went back", f"{summary}.", [*_list_adds_unless_too_many(adds), *reads.tolist()], impossible_read
     )
 
 

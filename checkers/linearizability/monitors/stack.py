@@ -152,7 +152,7 @@ class _LifoCheckResult:
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def find_elements_covering_checked_period(self, step: int) -> list[int]:
+    def find_elements_keeping_stack_non_empty(self, step: int) -> list[int]:
         """Return the fewest elements that together kept the stack non-empty throughout one period.
 
         The LIFO check examines one period in each step, and `step` is a step's number. Elements that earlier
@@ -174,7 +174,7 @@ def _build_lifo_violation(container: ContainerHistory, lifo_result: _LifoCheckRe
     elements = container.elements
     chosen = shrink_counterexample_elements(
         container,
-        lifo_result.find_elements_covering_checked_period(lifo_result.stuck),
+        lifo_result.find_elements_keeping_stack_non_empty(lifo_result.stuck),
         [],
         _is_certainly_non_linearizable,
     )
@@ -231,7 +231,7 @@ def _check_missing_elements(container: ContainerHistory, lifo_result: _LifoCheck
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in lifo_result.reason[urgent]})
-    around = [one for turn in turns for one in lifo_result.find_elements_covering_checked_period(turn)]
+    around = [one for turn in turns for one in lifo_result.find_elements_keeping_stack_non_empty(turn)]
     crashed = container.find_crashed_removals_before(int(lifo_result.deadline[urgent[-1]]) - 1)
     missing = lifo_result.late[urgent].tolist()
     chosen = shrink_counterexample_elements(

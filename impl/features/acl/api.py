@@ -179,8 +179,8 @@ async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> d
     }
 
 
-async def _delete_acl_object(exchange: Exchange, order: Any, what: str) -> Response:
-    if not (await exchange.send_request(order, non_blocking=True)).result:
+async def _delete_acl_object(exchange: Exchange, request: Any, what: str) -> Response:
+    if not (await exchange.send_request(request, non_blocking=True)).result:
         raise HttpError(404, f"Cannot find {what} to delete")
     return exchange.respond_with_json(True)
 

@@ -47,16 +47,16 @@ def _resolve_links(
     kind: str,
     table: Schema[Any],
     store: Store,
-    named: Callable[[Store, str], Any],
+    find_by_name: Callable[[Store, str], Any],
 ) -> tuple[str, ...]:
     """Return the ids of the policies or roles that `links` refer to, without duplicates.
 
-    A link is looked up by id in `table`, or by name with `named`. Raises InvalidChange if its target does not
-    exist.
+    A link is looked up by id in `table`, or by name with `find_by_name`. Raises InvalidChange if its target
+    does not exist.
     """
     ids: dict[str, None] = {}
     for link in links:
-        found = store[table].get(link.id) if link.id else named(store, link.name)
+        found = store[table].get(link.id) if link.id else find_by_name(store, link.name)
         if found is None:
             by, what = ("ID", link.id) if link.id else ("name", link.name)
             raise InvalidChange(f'No such ACL {kind} with {by} "{what}"')
@@ -158,15 +158,15 @@ def format_already_bootstrapped_error(last: BootstrapRecord, reset_index: int) -
 
 
 def _update_name_index(
-    store: Store, index: int, kind: str, id_: str, old_name: str | None, name: str, taken: str
+    store: Store, index: int, kind: str, id_: str, old_name: str | None, name: str, conflict_message: str
 ) -> None:
     """Update the index that finds a policy or role by its name.
 
-    Raises InvalidChange, with `taken` as the message, if another policy or role has the name.
+    Raises InvalidChange, with `conflict_message` as the message, if another policy or role has the name.
     """
     named = store[NAMES].get(make_name_key(kind, name))
     if named is not None and named.name != id_:
-        raise InvalidChange(taken)
+        raise InvalidChange(conflict_message)
     if old_name is not None and make_name_key(kind, old_name) != make_name_key(kind, name):
         store[NAMES].remove(index, make_name_key(kind, old_name))
     store[NAMES].put(index, SecondaryIndexRow(make_name_key(kind, name), id_))

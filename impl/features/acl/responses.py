@@ -21,7 +21,7 @@ _EMPTY_FNV_HASH = bytes.fromhex("6c62272e07bb014262b821756295c58d")
 """The FNV-1a hash of empty input. Consul appends it to an identity's rules to form the policy's id."""
 
 
-def _compute_hash_field(*parts: str) -> bytes:
+def _compute_acl_object_hash(*parts: str) -> bytes:
     """Return the `Hash` field, which Consul uses to detect changes."""
     return blake2b("".join(parts).encode(), digest_size=32).digest()
 
@@ -39,8 +39,8 @@ def _identities_to_json(holder: Token | Role) -> dict[str, Any]:
     return _omit_empty_fields({"ServiceIdentities": services, "NodeIdentities": nodes})
 
 
-def _omit_empty_fields(shown: dict[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in shown.items() if value}
+def _omit_empty_fields(json_object: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in json_object.items() if value}
 
 
 def _join_identities_for_hash(holder: Token | Role) -> str:
@@ -51,7 +51,7 @@ def _join_identities_for_hash(holder: Token | Role) -> str:
 def token_to_json(view: TokenView) -> dict[str, Any]:
     token = view.token
     where = "local" if token.local else "global"
-    hashed = _compute_hash_field(
+    hashed = _compute_acl_object_hash(
         token.description, where, *token.policies, *token.roles, _join_identities_for_hash(token)
     )
     expires = {"ExpirationTime": format_time(token.expires_ns)} if token.expires_ns else {}
@@ -89,7 +89,7 @@ def policy_stub_to_json(policy: Policy) -> dict[str, Any]:
         "Name": policy.name,
         "Description": policy.description,
         "Datacenters": policy.datacenters or None,
-        "Hash": _compute_hash_field(policy.name, policy.description, policy.rules, *policy.datacenters),
+        "Hash": _compute_acl_object_hash(policy.name, policy.description, policy.rules, *policy.datacenters),
         "CreateIndex": policy.create_index,
         "ModifyIndex": policy.modify_index,
     }
@@ -103,7 +103,7 @@ def role_to_json(view: RoleView) -> dict[str, Any]:
         "Description": role.description,
         **_omit_empty_fields({"Policies": _links_to_json(role.policies, view.policies)}),
         **_identities_to_json(role),
-        "Hash": _compute_hash_field(
+        "Hash": _compute_acl_object_hash(
             role.name, role.description, *role.policies, _join_identities_for_hash(role)
         ),
         "CreateIndex": role.create_index,

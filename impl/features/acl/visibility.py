@@ -110,8 +110,8 @@ def _can_read_session(authority: Authorizer, session: sessions.Session) -> bool:
     return authority.is_allowed(READ, "session", session.node)
 
 
-def _can_read_coordinate(authority: Authorizer, place: records.NodeCoordinate) -> bool:
-    return authority.is_allowed(READ, "node", place.node)
+def _can_read_coordinate(authority: Authorizer, coordinate: records.NodeCoordinate) -> bool:
+    return authority.is_allowed(READ, "node", coordinate.node)
 
 
 # --- The catalog
@@ -142,7 +142,7 @@ def _filter_node_services(result: NodeWithServicesAndChecks | None, context: Acl
     ), fewer_services or fewer_checks
 
 
-def _filter_address_owner(result: AddressOwner | None, context: AclContext) -> Filtered:
+def _hide_address_owner_unless_readable(result: AddressOwner | None, context: AclContext) -> Filtered:
     hidden = result is not None and not context.authority.is_allowed(READ, result.kind, result.name)
     return (None if hidden else result), hidden
 
@@ -244,7 +244,7 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     catalog.ListInstances: _make_list_filter(_can_read_instance),
     ListMeshEndpoints: _make_list_filter(_can_read_instance),
     catalog.GetNodeWithServicesAndChecks: _filter_node_services,
-    catalog.FindAddressOwner: _filter_address_owner,
+    catalog.FindAddressOwner: _hide_address_owner_unless_readable,
     health.ListChecksInState: _make_list_filter(_can_read_check),
     coordinate.GetCoordinate: _return_unfiltered,
     coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
@@ -272,12 +272,12 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
 # --- Queries that truncate their results, and so must be filtered first
 
 
-def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, list[str], bool]:
-    index, pairs = kv.get_index_and_pairs_with_prefix(context.store, asked.prefix)
+def _list_visible_keys(query: kv.ListKeys, context: AclContext) -> tuple[int, list[str], bool]:
+    index, pairs = kv.get_index_and_pairs_with_prefix(context.store, query.prefix)
     left, filtered = _filter_rows(pairs, lambda pair: _can_read_kv_pair(context.authority, pair))
     return (
         index,
-        kv.truncate_keys_at_separator([pair.key for pair in left], asked.prefix, asked.separator),
+        kv.truncate_keys_at_separator([pair.key for pair in left], query.prefix, query.separator),
         filtered,
     )
 

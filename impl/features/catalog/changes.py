@@ -186,9 +186,9 @@ def _mark_check_changed(store: Store, index: int, changed: Check) -> None:
         _mark_node_changed(store, index, changed.node)
 
 
-def _run_hooks_for_failed_check(store: Store, index: int, fallen: Check) -> None:
+def _run_hooks_for_failed_check(store: Store, index: int, check: Check) -> None:
     for follow in CHECK_FAILED_HOOKS:
-        follow(store, index, fallen.node, fallen.id)
+        follow(store, index, check.node, check.id)
 
 
 def remove_check(store: Store, index: int, node: str, id_: str) -> None:

@@ -86,18 +86,18 @@ def check_to_json(one: Check) -> dict[str, Any]:
 
 
 def make_caching_instance_encoder(
-    exchange: Exchange, show: Callable[[Exchange, ServiceInstance], Mapping[str, Any]]
+    exchange: Exchange, to_json: Callable[[Exchange, ServiceInstance], Mapping[str, Any]]
 ) -> Callable[[ServiceInstance], msgspec.Raw]:
     """Return a function that encodes a service instance as JSON, and caches the result.
 
-    `show` converts the instance to the object to encode. The JSON is cached until the service changes.
+    `to_json` converts the instance to the object to encode. The JSON is cached until the service changes.
     """
-    about = show, exchange.datacenter  # another datacenter may return the same cached instances
+    about = to_json, exchange.datacenter  # another datacenter may return the same cached instances
 
     def encode(instance: ServiceInstance) -> msgspec.Raw:
         known = instance.json_cache.get(about)
         if known is None:
-            known = instance.json_cache[about] = msgspec.Raw(msgspec.json.encode(show(exchange, instance)))
+            known = instance.json_cache[about] = msgspec.Raw(msgspec.json.encode(to_json(exchange, instance)))
         return known
 
     return encode

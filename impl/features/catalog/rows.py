@@ -53,11 +53,11 @@ def is_nested_too_deeply(row: Service | Check) -> bool:
     return any(_exceeds_nesting_depth(one, DEPTH_MAX) for one in free_form if one)
 
 
-def _exceeds_nesting_depth(value: Any, than: int) -> bool:
+def _exceeds_nesting_depth(value: Any, depth_max: int) -> bool:
     if not isinstance(value, dict | list):
         return False
     within = value.values() if isinstance(value, dict) else value
-    return not than or any(_exceeds_nesting_depth(one, than - 1) for one in within)
+    return not depth_max or any(_exceeds_nesting_depth(one, depth_max - 1) for one in within)
 
 
 def make_composite_key(*parts: str) -> str:

@@ -205,5 +205,7 @@ async def try_failover_datacenters(
     return found
 
 
-def _order_failover_datacenters(known: Sequence[str], nearest: int, named: Sequence[str]) -> list[str]:
-    return list(dict.fromkeys([*known[:nearest], *(one for one in named if one in known)]))
+def _order_failover_datacenters(
+    by_distance: Sequence[str], nearest_count: int, named: Sequence[str]
+) -> list[str]:
+    return list(dict.fromkeys([*by_distance[:nearest_count], *(one for one in named if one in by_distance)]))

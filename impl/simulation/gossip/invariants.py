@@ -89,7 +89,7 @@ class _ReportedMemberState:
 
 
 @dataclass(slots=True, eq=False)
-class _ProbeCounts:
+class _ProbeHistory:
     """A record of how many probes an agent has sent since it started, and of when it last probed each
     member."""
 
@@ -111,7 +111,7 @@ class GossipInvariants:
         """Each agent's highest incarnation across restarts."""
         self._beliefs: dict[str, dict[str, _ReportedMemberState]] = {}
         """The last reported member states, by observer and then by member."""
-        self._probes: dict[str, _ProbeCounts] = {}
+        self._probes: dict[str, _ProbeHistory] = {}
         self._suspicions: dict[tuple[str, str], tuple[Suspicion, int]] = {}
         """For each (observer, suspect), the suspicion and the pool size when it began."""
 
@@ -126,7 +126,7 @@ class GossipInvariants:
         self._own[core.name] = core.incarnation
         self._highest[core.name] = max(self._highest.get(core.name, 0), core.incarnation)
         self._beliefs[core.name] = {}
-        self._probes[core.name] = _ProbeCounts()
+        self._probes[core.name] = _ProbeHistory()
 
     def check_core_state(self, core: Gossip, effects: Sequence[Effect]) -> None:
         """Check an agent's incarnation and the member changes in its `effects`."""
@@ -210,12 +210,12 @@ class GossipInvariants:
         self._highest[name] = max(self._highest[name], own)
 
     def _check_and_record_member_change(
-        self, core: Gossip, beliefs: dict[str, _ReportedMemberState], effect: MemberChanged
+        self, core: Gossip, reported_states: dict[str, _ReportedMemberState], effect: MemberChanged
     ) -> None:
         member, change = effect.member, effect.change
-        before = beliefs.get(member.name)
+        before = reported_states.get(member.name)
         if change == "reaped":
-            beliefs.pop(member.name, None)
+            reported_states.pop(member.name, None)
             return
         self._check_incarnation_came_from_member(core, member)
         if before is not None:
@@ -232,7 +232,7 @@ class GossipInvariants:
             probes = self._probes[core.name]
             probes.last[member.name] = probes.count
         status = "suspect" if member.suspect and member.status == "alive" else member.status
-        beliefs[member.name] = _ReportedMemberState(
+        reported_states[member.name] = _ReportedMemberState(
             status, member.incarnation, member.address, member.changed_ns
         )
 
@@ -264,16 +264,16 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _may_have_forgotten_member(self, core: Gossip, belief: _ReportedMemberState, now_ns: int) -> bool:
+    def _may_have_forgotten_member(self, core: Gossip, reported: _ReportedMemberState, now_ns: int) -> bool:
         """Return whether the agent `core` may have dropped its record of a member that failed or left.
 
         That is possible once the member has had that status for longer than the agent keeps such records. The
-        agent would then accept any incarnation for it. `belief` is the state that the agent last reported for
-        the member.
+        agent would then accept any incarnation for it. `reported` is the state that the agent last reported
+        for the member.
         """
-        if belief.status == "failed":
-            return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
-        return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns
+        if reported.status == "failed":
+            return now_ns - reported.changed_ns > core.config.gossip_to_the_dead_ns
+        return reported.status == "left" and now_ns - reported.changed_ns > core.config.tombstone_timeout_ns
 
     def _check_incarnation_not_decreased(
         self, core: Gossip, before: _ReportedMemberState, member: Member

@@ -301,8 +301,8 @@ class Cluster:
         """Restart a crashed server after `down_ns`, unless it has been restarted by then."""
         self.schedule(self.now_ns + down_ns, self._restart_if_still_down, server, server.life)
 
-    def _restart_if_still_down(self, server: SimulatedServer, life: int) -> None:
-        if server.core is None and server.life == life:
+    def _restart_if_still_down(self, server: SimulatedServer, boot_count: int) -> None:
+        if server.core is None and server.life == boot_count:
             self.start(server)
 
     def crash_and_restart_later(self, server: SimulatedServer, survivors: int) -> None:
@@ -386,12 +386,12 @@ class Cluster:
         when_ns = self.now_ns + int(self._disks.random() * self.faults.sync_ns_max)
         self.schedule(when_ns, self._on_synced, server, (server.core, len(server.disk.writing)))
 
-    def _on_synced(self, server: SimulatedServer, what: tuple[Raft, int]) -> None:
-        core, count = what
+    def _on_synced(self, server: SimulatedServer, core_and_write_count: tuple[Raft, int]) -> None:
+        core, count = core_and_write_count
         if server.core is not core:
             return
         if self.now_ns < server.resume_ns:
-            self.schedule(server.resume_ns, self._on_synced, server, what)
+            self.schedule(server.resume_ns, self._on_synced, server, core_and_write_count)
             return
         if self.faults.power_cuts and self._maybe_crash_during_sync(server, count):
             return

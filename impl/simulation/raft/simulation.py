@@ -158,14 +158,14 @@ class Simulation(Cluster):
         if random.random() < faults.membership_at_election:
             self._propose_membership_change(server, core, random)
 
-    def _crash_or_isolate_leader(self, server: SimulatedServer, life: int) -> None:
+    def _crash_or_isolate_leader(self, server: SimulatedServer, boot_count: int) -> None:
         """Inject a random fault into the leader `server`: crash it, cut its outgoing links, or cut all links
         to and from it.
 
-        `life` is the server's boot count when the fault was scheduled. Do nothing if the server has crashed
-        since then, or is no longer the leader.
+        `boot_count` is the server's boot count when the fault was scheduled. Do nothing if the server has
+        crashed since then, or is no longer the leader.
         """
-        if server.core is None or server.life != life or server.core.role is not Role.LEADER:
+        if server.core is None or server.life != boot_count or server.core.role is not Role.LEADER:
             return
         self.reached["leaders deposed"] += 1
         random = self._leader_faults.random

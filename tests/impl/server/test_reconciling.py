@@ -61,13 +61,13 @@ def known(alive: str, heard: str | None = None, **others: str) -> ServerHealthVi
 def test_the_next_change(
     configuration: Configuration, state: ServerHealthView, change: ConfigurationChange | None
 ) -> None:
-    assert choose_configuration_change(configuration, state, cleans_up=True, voters_min=0) == change
+    assert choose_configuration_change(configuration, state, remove_dead_servers=True, voters_min=0) == change
 
 
 def test_the_dead_stay_if_the_operator_wants_them_or_so_many_voters() -> None:
     four = members("abcd")
-    assert choose_configuration_change(four, known("abc"), cleans_up=False, voters_min=0) is None
-    assert choose_configuration_change(four, known("abc"), cleans_up=True, voters_min=4) is None
+    assert choose_configuration_change(four, known("abc"), remove_dead_servers=False, voters_min=0) is None
+    assert choose_configuration_change(four, known("abc"), remove_dead_servers=True, voters_min=4) is None
 
 
 HEALTHY = NonVoterHealth(id="d", alive=True, missing=0, silent_ns=0)
