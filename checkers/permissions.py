@@ -181,9 +181,13 @@ class _PermissionHistory:
     def _iter_acceptable_decisions_per_permission(
         self, access: _AccessAttempt
     ) -> Iterator[_AcceptableAccessDecisions]:
-        """For each permission that could apply to the access, yield whether it may allow or deny the access.
+        """Yield what a correct system could decide about `access`, once for each relevant permission.
 
-        A permission could apply if its prefix matches the key, and its role was ever assigned to the user.
+        A permission is relevant if its prefix matches the key, and its role was ever assigned to the user.
+
+        Each result has two independent flags. `may_allow` is true if a correct system could find that the
+        permission grants the access. `may_deny` is true if it could find that the permission does not. Both
+        can be true, for example if the permission was revoked concurrently with the access.
         """
         user = access.request.user
         for role, assignment in self._roles[user].items():

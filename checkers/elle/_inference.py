@@ -347,20 +347,26 @@ def infer_rw_edges(
     first_chain: int, clocks: NDArray[np.int32], previous_clock_sums: NDArray[np.int64], edge_type: int,
     assumed_isolation: int, inferred: InferredEdges, edge_count: int,
 ) -> int:  # fmt: skip
-    """Infer anti-dependencies: a reader precedes the transactions that overwrite the value it read.
+    """Infer RW or WW edges from each reader to the transactions that overwrote the value it read.
 
-    That is, if R read W's value of a key, and W precedes another writer W2 of that key, then R precedes W2.
-    Append each such edge from R to W2 to `inferred`, unless the graph already implies it. `edge_count` is the
-    number of edges in `inferred`. Return the new number.
+    Suppose that R read W's value of a key, and that W precedes another writer W2 of that key. `edge_type`
+    selects which edge from R to W2 is inferred:
+
+    - RW, because R did not see W2's value.
+    - WW, only if R and W2 also write a common key. R must have written that key first, because a WW edge from
+      W2 to R would form a forbidden cycle (G-single) with the RW edge.
+
+    Append each edge to `inferred`, unless the graph already implies it. `edge_count` is the number of edges
+    in `inferred`. Return the new number.
 
     - `reads` has the reads to examine, and `writers` the writers of each key.
+    - `chains` partitions the transactions into totally ordered sequences.
     - `is_on_no_cycle` is a mask of the transactions that are on no cycle. All others are skipped.
-    - `clocks` says which transactions follow which. It comes from `compute_successor_vector_clocks`, called
-      with the same `chains` and `first_chain`.
+    - `clocks` has one vector clock per row, from `compute_successor_vector_clocks`. `clocks[t, c]` is the
+      position, in chain `first_chain + c`, of the first transaction that transaction t can reach in the
+      graph, or NEVER if there is none. Only writers in these chains are considered.
     - `previous_clock_sums` has the row sums of `clocks` from the previous call, or NO_SUM, and is updated. A
       read is skipped if its writer's row is unchanged.
-    - `edge_type` is the type of the new edges, RW or WW. A WW edge is added only if R and W2 write a common
-      key.
     - `assumed_isolation` is the isolation level that the inference assumes. It is recorded in the edges that
       depend on it.
     """

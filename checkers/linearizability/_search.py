@@ -266,9 +266,10 @@ class _SearchState:
 
     @property
     def max_completions_linearized(self) -> int:
-        """The furthest that the search has got, as a number of completions.
+        """The length of the longest prefix of operations that the search has linearized so far.
 
-        A result of n means that some attempt linearized all of the first n operations to complete.
+        The operations are sorted by completion time. If the search fails, the operation after this prefix is
+        the one that it could not linearize.
         """
         return int(self._search_variables[kernel.REACHED])
 
