@@ -215,16 +215,16 @@ def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Worklo
     return _build_stub_adapter(record, chosen), chosen, frozenset(record.said.capabilities)
 
 
-def _build_stub_adapter(record: TestRecord, chosen: Workload) -> System:
+def _build_stub_adapter(record: TestRecord, workload: Workload) -> System:
     """Return a stand-in for the system's adapter, built from the record alone.
 
-    The stand-in reports the stored time bounds, and the stored promise for the workload `chosen`.
+    The stand-in reports the stored time bounds, and the stored promise for `workload`.
     """
     from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
 
     assert record.said is not None
     kind = RecordedReplicatedSystem if record.said.replicated else RecordedSystem
-    return kind(record.system, chosen.name, record.said)
+    return kind(record.system, workload.name, record.said)
 
 
 def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> TestRecord:
@@ -321,8 +321,8 @@ def build_in_process_checkers(test: Test) -> list[Checker]:
     )
 
 
-def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
-    """Return the workload's checkers (`own`), plus the checkers that all runs share, such as fault coverage.
+def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> list[Checker]:
+    """Return `workload_checkers`, plus the checkers that all runs share, such as fault coverage.
 
     The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the
     run.
@@ -348,8 +348,8 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
         safety_only=test.nemesis.safety_only,
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
-    judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in own]
-    if test.options.speed != 1 and _has_time_bound(test.promise, test.options):
+    judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in workload_checkers]
+    if test.options.speed != 1 and _may_serve_stale_reads(test.promise, test.options):
         judges = [_TimeBoundChecker(one) for one in judges]
     if compared:
         # Replicas must converge even if the system does not give the workload's promise.
@@ -365,7 +365,7 @@ def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     return [*judges, faults]
 
 
-def _has_time_bound(promise: Promise | None, options: Options) -> bool:
+def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
     """Return whether the system may serve stale reads for a while, under this promise and these options.
 
     If so, a write that only becomes visible late can look like a lost write.

@@ -76,9 +76,11 @@ def describe_exception(error: BaseException) -> str:
     else:
         frames = traceback.extract_tb(error.__traceback__)
         places = [f"{one.filename}:{one.lineno}" for one in frames if not _is_stdlib(one.filename)]
-        if places and _is_installed(places[-1]):
+        if places and _is_in_site_packages(places[-1]):
             places += [
-                one for one in places if not _is_installed(one) and not one.startswith(_PACKAGE_DIRECTORY)
+                one
+                for one in places
+                if not _is_in_site_packages(one) and not one.startswith(_PACKAGE_DIRECTORY)
             ]
         where = places[-1] if places else ""
     return f"{type(error).__name__}: {what}" + (f" ({where})" if where else "")
@@ -88,5 +90,5 @@ def _is_stdlib(path: str) -> bool:
     return path.startswith("<frozen ") or (path.startswith(_STDLIB_DIRECTORY) and "site-packages" not in path)
 
 
-def _is_installed(path: str) -> bool:
+def _is_in_site_packages(path: str) -> bool:
     return "site-packages" in path or "dist-packages" in path

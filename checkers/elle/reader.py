@@ -39,7 +39,9 @@ def read(
     """
     path, options = files.resolve_history_path(Path(path)), options or ReadOptions()
     scanned = (
-        _read_with_scanner(path, warn) if not options.changes_content and _should_use_scanner(path) else None
+        _read_with_scanner(path, warn)
+        if not options.has_field_or_value_overrides and _should_use_scanner(path)
+        else None
     )
     if scanned is not None:
         return scanned
@@ -106,7 +108,7 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
         for atom in scan_state.fields[: scan_state.used[_scan.FIELDS]].tolist()
     ]
     skipped = [name for name in skipped if name not in ("version", "exception")]
-    if transactions is None or not all(map(roles.is_safe_to_ignore, skipped)):
+    if transactions is None or not all(map(roles.is_ignorable_field_name, skipped)):
         return None
     if transactions.by_time:
         warn(f"{path}: times go back; the times decide")

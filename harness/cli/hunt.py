@@ -78,7 +78,7 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         return _run_hunt_and_print_summary(writer, space, root, machines)
 
 
-def _list_options_for_every_trial(options: argparse.Namespace) -> list[str]:
+def _list_arguments_shared_by_trials(options: argparse.Namespace) -> list[str]:
     return [
         word
         for word in list_non_default_arguments(options, "hunt")
@@ -96,7 +96,7 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter,
     budget = plan.parse_duration(get_option_value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _print_line(f"The hunt uses the simulator: {missing}")
-    space = build_trial_space(_list_options_for_every_trial(options), is_local=options.on is None)
+    space = build_trial_space(_list_arguments_shared_by_trials(options), is_local=options.on is None)
     seed = get_option_value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
     planned = session.create_hunt_record(space, budget, seed, options.trials)

@@ -129,7 +129,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
         writer.close()
 
 
-def interrupt_on_sigterm(number: int, frame: FrameType | None) -> None:
+def interrupt_on_sigterm(signal_number: int, frame: FrameType | None) -> None:
     """Handle SIGTERM like Ctrl-C, so that the results so far are saved when a CI system ends the job.
 
     Further SIGTERMs are ignored: some CI systems signal both the process and its group, which would count as
@@ -234,15 +234,15 @@ def require_trust_to_resume_entries(writer: RecordWriter, entries: Iterable[Entr
         trust.check_nemeses_are_allowed(file, f"{entry.nemesis},{fields['nemesis']}")
 
 
-def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> str:
+def format_resume_hint(command: str, root: Path, run_trust_checks: Callable[[], None]) -> str:
     """Return a hint such as "continue it with splitbrain night --resume".
 
-    The hint includes `--trust` if calling `check` raises TrustRequired.
+    The hint includes `--trust` if calling `run_trust_checks` raises TrustRequired.
     """
     from splitbrain.harness import trust
 
     store = [] if root == Path("store") else [f"--store={root}"]
-    flag = trust.list_trust_flag_if_required(check)
+    flag = trust.list_trust_flag_if_required(run_trust_checks)
     return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
 
 

@@ -27,8 +27,8 @@ from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.hunt.script_runs import (
     ParallelTrials,
     ScriptRun,
+    can_inject_script_faults,
     count_default_jobs,
-    is_injectable,
     repeat_script,
 )
 from splitbrain.harness.index.hunt import format_duration
@@ -107,20 +107,22 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     `source` is the directory of a failed run, or the file of an earlier fault script.
     """
     budget = _parse_budget(options, BUDGET_SECONDS)
-    first = _read_run(options, source) if source.is_dir() else _read_script(options, source)
+    first = (
+        _build_scripts_from_failed_run(options, source) if source.is_dir() else _read_script(options, source)
+    )
     out = options.out or (
         source.resolve() / night.SMALL if source.is_dir() else source.with_suffix(".small.json")
     )
     if not out.parent.is_dir():
         raise WrongOption(f"{out}: there is no directory {out.parent}")
-    search, jobs = ScriptSearch(first, is_injectable), options.jobs or count_default_jobs()
+    search, jobs = ScriptSearch(first, can_inject_script_faults), options.jobs or count_default_jobs()
     progress, code = _SearchProgress(search, out), 0
     symptom = candidates.get_script(first[0]).symptom
     try:
         with closing(ParallelTrials(jobs, out.parent)) as runner:
             _print_progress(f"Shrinking for up to {format_duration(budget)}, {jobs} at a time: {symptom}")
             _print_progress(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
-            run_search(search, runner, budget, progress.report_trials, options.runs)
+            run_search(search, runner, budget, progress.save_best_script_and_print_progress, options.runs)
     except TrialsCannotRun as error:
         print_error(make_printable(f"splitbrain shrink: {error}"))
         return store.EXIT_CODES["setup failed"]
@@ -134,9 +136,9 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
         return code or NOT_REPRODUCED
     _print_lines(format_script(search.best.scenario_with_trial_counts))
     _save_script(search.best.scenario_with_trial_counts, out)
-    _print_lines(f"script: {out}\ntest: {_get_test_path(out)}")
+    _print_lines(f"script: {out}\ntest: {_get_generated_test_path(out)}")
     _print_lines(f"for its report: {shlex.join(_format_command('replay', options, out))}")
-    if code or not search.is_reliable():
+    if code or not search.is_best_script_reliable():
         why = "stopped by Ctrl-C" if code else "a replay may miss the failure"
         _print_lines(f"{why}; to go on: {shlex.join(_format_command('shrink', options, out))}")
     return code
@@ -154,7 +156,7 @@ def _read_script(options: argparse.Namespace, path: Path) -> list[Scenario]:
     return [script, *chain.from_iterable(candidates.list_variants(script).values())]
 
 
-def _read_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
+def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
     """Read the failed run in `directory`, and return the scripts to try first, built from its faults."""
     record, results = store.read_test(directory), store.read_results(directory)
     symptoms = script_extraction.list_symptoms(results)
@@ -200,7 +202,7 @@ def _choose_symptom(part: str | None, symptoms: Sequence[str], source: Path) -> 
     raise WrongOption(f"--symptom={part}: {source} has only: {'; '.join(symptoms)}")
 
 
-def _get_test_path(out: Path) -> Path:
+def _get_generated_test_path(out: Path) -> Path:
     return out.with_name(
         night.TEST if out.name == night.SMALL else "test_" + re.sub(r"\W", "_", out.stem) + ".py"
     )
@@ -208,7 +210,7 @@ def _get_test_path(out: Path) -> Path:
 
 def _save_script(script: Scenario, out: Path) -> None:
     scenario.write(script, out)
-    paths.write_atomically(_get_test_path(out), format_script_as_pytest_test(script).encode())
+    paths.write_atomically(_get_generated_test_path(out), format_script_as_pytest_test(script).encode())
 
 
 def _print_progress(line: str) -> None:
@@ -227,7 +229,7 @@ class _SearchProgress:
         self._began = self._printed = time.monotonic()
         self._saved: Scenario | None = None
 
-    def report_trials(self, ended: Sequence[TrialResult]) -> None:
+    def save_best_script_and_print_progress(self, ended: Sequence[TrialResult]) -> None:
         best = None if self._search.best is None else self._search.best.scenario_with_trial_counts
         if best == self._saved and time.monotonic() - self._printed < _SILENCE_SECONDS_MAX:
             return

@@ -130,12 +130,12 @@ def add_simulation_commands(commands: Any) -> None:
         help="keep single client operations instead of the workload, for a failure that needs no race",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_ExplicitOptionAction)
+    add_options(of_seed.add_argument, "shrink", store=_StoreAndMarkAsGivenAction)
     add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
-class _ExplicitOptionAction(argparse.Action):
+class _StoreAndMarkAsGivenAction(argparse.Action):
     """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
 
     This distinguishes an option that the user set to its default value from one that the user left out.

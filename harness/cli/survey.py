@@ -63,7 +63,7 @@ class SurveyRow(msgspec.Struct, kw_only=True):
     """The reason why the row could not be run, if any."""
 
     @property
-    def is_contradicted(self) -> bool:
+    def is_expected_result_contradicted(self) -> bool:
         """Whether any run contradicts the expected result.
 
         If `valid` is expected, every run must match it. If `allowed` is expected, no run may be `invalid`.
@@ -73,8 +73,8 @@ class SurveyRow(msgspec.Struct, kw_only=True):
         return self.known.expected == "allowed" and any(run.outcome == "invalid" for run in self.runs)
 
     @property
-    def is_confirmed(self) -> bool:
-        return any(run.matches for run in self.runs) and not self.is_contradicted
+    def is_expected_result_confirmed(self) -> bool:
+        return any(run.matches for run in self.runs) and not self.is_expected_result_contradicted
 
     @property
     def command(self) -> str:
@@ -139,7 +139,7 @@ def _run_survey(options: argparse.Namespace) -> int:
             sys.stdout.write(f"{row.system}: {row.known.sentence}: {_format_outcomes(row)}\n")
     except KeyboardInterrupt:
         return _INTERRUPTED
-    if any(row.runs and not row.is_confirmed for row in rows):
+    if any(row.runs and not row.is_expected_result_confirmed for row in rows):
         return _DIFFERS
     return 0 if all(row.runs for row in rows) else _UNTRIED
 
@@ -281,7 +281,7 @@ def _format_outcomes(row: SurveyRow) -> str:
         else run.outcome
         for run in row.runs
     )
-    return outcomes if row.is_confirmed else f"**{outcomes}; expected {row.known.expected}**"
+    return outcomes if row.is_expected_result_confirmed else f"**{outcomes}; expected {row.known.expected}**"
 
 
 def _format_markdown_reports(rows: Sequence[SurveyRow], table: Path) -> Iterator[str]:

@@ -41,7 +41,7 @@ class CheckerWarmUpProcess:
     def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
-        missing = [name for name in [*built_in, _SEARCH] if not _get_compiled_marker_path(name).exists()]
+        missing = [name for name in [*built_in, _SEARCH] if not _get_warm_up_marker_path(name).exists()]
         if not missing or not cache.keeps():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
@@ -75,7 +75,7 @@ def hold_compilation_lock_if_needed(workload: str) -> Iterator[None]:
 
     Without this lock, parallel trials on a new machine would all compile the same functions.
     """
-    is_cached = ":" in workload or _get_compiled_marker_path(workload).exists() or not cache.keeps()
+    is_cached = ":" in workload or _get_warm_up_marker_path(workload).exists() or not cache.keeps()
     with nullcontext() if is_cached else _hold_compilation_lock("trials"):
         yield
 
@@ -88,7 +88,7 @@ def _kill_process_group(leader: int) -> None:
         os.kill(leader, signal.SIGTERM)
 
 
-def _get_compiled_marker_path(workload: str) -> Path:
+def _get_warm_up_marker_path(workload: str) -> Path:
     return cache.folder() / f"{workload}.done"
 
 
@@ -108,13 +108,13 @@ def _main(workloads: Sequence[str]) -> None:
     cache.folder().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         with _hold_compilation_lock(workload):
-            if not _get_compiled_marker_path(workload).exists():
+            if not _get_warm_up_marker_path(workload).exists():
                 try:
                     _warm_up_linearizability_search() if workload == _SEARCH else _warm_up_workload_checkers(
                         workload
                     )
                 finally:  # a failure would only repeat
-                    _get_compiled_marker_path(workload).touch()
+                    _get_warm_up_marker_path(workload).touch()
 
 
 def _exit_when_parent_ends() -> None:

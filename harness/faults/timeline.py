@@ -309,12 +309,12 @@ def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
     return times
 
 
-def is_exit_allowed(times: Mapping[str, float], node: str, at: float) -> bool:
+def is_node_exit_excused_by_fault(fault_times: Mapping[str, float], node: str, at: float) -> bool:
     """Return whether `node` may exit at the time `at`, because a fault that it need not survive came before.
 
-    `times` is the result of `find_unsurvivable_fault_times`.
+    `fault_times` is the result of `find_unsurvivable_fault_times`.
     """
-    return any(name in times and times[name] <= at for name in (node, ANY_NODE))
+    return any(name in fault_times and fault_times[name] <= at for name in (node, ANY_NODE))
 
 
 def find_kills_that_forced_elections(history: History) -> Iterator[Fault]:
@@ -345,13 +345,13 @@ def list_effective_faults(history: History) -> list[Fault]:
     ]
 
 
-def _has_lasted_long_enough_to_matter(fault: Fault, known: Iterable[ClusterCondition]) -> bool:
+def _has_lasted_long_enough_to_matter(fault: Fault, conditions: Iterable[ClusterCondition]) -> bool:
     effects, length = fault.kind_definition, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
     down = sum(
         max(0, min(one.end_ns, fault.end_ns) - max(one.begin_ns, fault.begin_ns))
-        for one in known
+        for one in conditions
         if effects.spares_majority and fault.nodes and fault.nodes <= one.dead | one.paused
     )
     return length - down >= max(INSTANT_NS, min(WORKING_NS, length // 2))

@@ -160,10 +160,12 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
     raise AssertionError(order)
 
 
-def _find_constructor_error(kind: Callable[..., object], values: Iterable[Mapping[str, Any]]) -> str | None:
+def _find_constructor_error(
+    constructor: Callable[..., object], values: Iterable[Mapping[str, Any]]
+) -> str | None:
     for fields in values:
         try:
-            kind(**fields)
+            constructor(**fields)
         except (TypeError, ValueError) as error:
             return str(error)
     return None

@@ -31,7 +31,7 @@ def check_index_fields_match_line_order(table: EventTable, indices: list[Any]) -
     last: dict[int, float] = {}
     previous: float = -np.inf
     descent = None
-    for at, (index, process) in enumerate(zip(indices, _encode_processes(table), strict=True)):
+    for at, (index, process) in enumerate(zip(indices, _encode_processes_as_integers(table), strict=True)):
         if index is None or index == -1:
             continue
         if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
@@ -79,7 +79,7 @@ def sort_events_by_time(table: EventTable) -> None:
     backward = int(np.count_nonzero(np.diff(times) < 0))
     if not backward and not table.by_time:
         return
-    process = _encode_processes(table)
+    process = _encode_processes_as_integers(table)
     types = np.array([TYPE_CODES[type_] for type_ in table.type], np.int8)
     if table.by_time:  # whole operations, among which only those of the nemesis may overlap
         process = [-1 - at if table.process[at] == NEMESIS else code for at, code in enumerate(process)]
@@ -98,7 +98,7 @@ def sort_events_by_time(table: EventTable) -> None:
     )
 
 
-def _encode_processes(table: EventTable) -> list[int]:
+def _encode_processes_as_integers(table: EventTable) -> list[int]:
     codes: dict[Any, int] = {}
     return [
         codes.setdefault(one if type(one) in (int, str) else (edn.dumps(one),), len(codes))

@@ -104,10 +104,14 @@ def read_with_options(path: str | Path, options: ReadOptions, *, keep: bool = Fa
 
 def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
     is_run = files.is_stored_run(path)
-    if is_run and not options.changes_content and (history := native.read_run(path, keep)) is not None:
+    if (
+        is_run
+        and not options.has_field_or_value_overrides
+        and (history := native.read_run(path, keep)) is not None
+    ):
         return history
     data = files.read_decompressed(path)
-    if not is_run and not options.changes_content:
+    if not is_run and not options.has_field_or_value_overrides:
         history = native.read_file(path, data, options)
         if history is not None:
             return history

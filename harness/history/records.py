@@ -29,7 +29,7 @@ class ReadOptions:
     """The functions of the model that will check the history, if known. Their spelling is kept."""
 
     @property
-    def changes_content(self) -> bool:
+    def has_field_or_value_overrides(self) -> bool:
         """Whether any option is set that changes how the file's fields or values are interpreted."""
         return bool(self.keyed or self.fields or self.ignored or self.functions or self.types)
 

@@ -156,7 +156,7 @@ def _find_values_by_name(record: Mapping[Any, Any], name: str) -> list[Any]:
     return [value for key, value in record.items() if normalize_name(key) == name]
 
 
-def is_safe_to_ignore(name: str) -> bool:
+def is_ignorable_field_name(name: str) -> bool:
     """Return whether an unrecognised field with this name can be ignored in an event that lacks no standard
     field.
 
@@ -218,7 +218,7 @@ class FieldRoles:
                 if normalize_name(name) not in self._normal.values():
                     why = f"--field={role}={name}: there is no such field, only {format_field_list(names)}"
                     raise records.make_error_at(0, why)
-        self._find_type_field()
+        self._assign_event_type_role()
 
     def _assign_role(self, role: str, names: Sequence[Any]) -> None:
         if names:
@@ -232,7 +232,7 @@ class FieldRoles:
             name for name in self.unused if self._normal[name] and re.fullmatch(pattern, self._normal[name])
         ]
 
-    def _find_type_field(self) -> None:
+    def _assign_event_type_role(self) -> None:
         """Give the role "type" to the field whose values are event types, such as "invoke" and "ok".
 
         Field names alone are not enough: in some files, `type` holds the function and `status` the event

@@ -127,7 +127,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
     if events is None:
         if inspect is not None:
             inspect(body, 1)
-        rows = _decode_all(path, body)
+        rows = _decode_all_events(path, body)
         index = np.fromiter([op.index for op in rows], np.int64, len(rows))
         newlines = np.flatnonzero(np.frombuffer(body, np.uint8) == ord("\n"))
         start = np.concatenate([np.zeros(1, np.int64), newlines + 1])
@@ -143,7 +143,7 @@ def describe_truncated_line(path: Path, line: int, size: int) -> str:
     )
 
 
-def _decode_all(path: Path, body: bytes) -> list[Op]:
+def _decode_all_events(path: Path, body: bytes) -> list[Op]:
     """Decode all events in one pass. On an error, decode line by line to locate it. Raises BrokenHistory."""
     try:
         rows = decode_lines(body)
@@ -156,13 +156,13 @@ def _decode_all(path: Path, body: bytes) -> list[Op]:
     raise BrokenHistory(path, 1, "more than one event in a line")
 
 
-def _decode_event(path: Path, number: int, line: bytes) -> Op:
+def _decode_event(path: Path, line_number: int, line: bytes) -> Op:
     if not line.strip():
-        raise BrokenHistory(path, number, "an empty line")
+        raise BrokenHistory(path, line_number, "an empty line")
     try:
         return decode(line)
     except InvalidEventLine as error:
-        raise BrokenHistory(path, number, str(error)) from error
+        raise BrokenHistory(path, line_number, str(error)) from error
 
 
 def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> EventData | None:

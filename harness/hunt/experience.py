@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from random import Random
 
-from splitbrain.harness.hunt.speed import count_slowdowns
+from splitbrain.harness.hunt.speed import count_speed_factor_halvings
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord
 
@@ -26,7 +26,7 @@ class TrialStatistics:
     """
 
     def __init__(self, entries: Sequence[EntryRecord] = ()) -> None:
-        self.slowdowns = count_slowdowns(entries)
+        self.slowdowns = count_speed_factor_halvings(entries)
         """How often the highest speed is halved, because faster trials came to no verdict."""
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
         self._tried: Counter[str] = Counter()
@@ -56,7 +56,7 @@ class TrialStatistics:
                 if text := moment.partition(":")[2]:
                     self._has_appeared[text] = self._has_appeared.get(text, False) or run.trial.aimed > 0
 
-    def is_never_logged(self, text: str) -> bool:
+    def was_log_text_awaited_but_never_seen(self, text: str) -> bool:
         """Return whether earlier trials waited for `text` in the nodes' logs, and none of them saw it.
 
         That can happen because log messages differ between the versions of a system.

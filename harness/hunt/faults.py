@@ -234,7 +234,9 @@ class _FaultSampler:
         action = self._experience.draw_underused_choice(dict.fromkeys(self._maintenance, 1.0), self._random)
         names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, *self._random.choice(_SYSCALL_PARTS))]
         line = self._space.moments.get(action.partition(":")[2])
-        moment = LOG + line if line and not self._experience.is_never_logged(line) else ACTION
+        moment = (
+            LOG + line if line and not self._experience.was_log_text_awaited_but_never_seen(line) else ACTION
+        )
         return replace(self.draw_timing_for_faults([*names, action], _LONG[:2], _QUIET[2:-1]), moment=moment)
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
@@ -251,7 +253,7 @@ class _FaultSampler:
         killing = [kind for kind in self._isolating if get_fault_kind(kind).kills]
         [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
         line = self._space.moments.get(action.partition(":")[2])
-        if line and self._experience.is_never_logged(line):
+        if line and self._experience.was_log_text_awaited_but_never_seen(line):
             line = None
         moment = self._add_random_delay(
             self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
@@ -267,7 +269,8 @@ class _FaultSampler:
         seen = [
             event
             for event, line in self._space.events.items()
-            if event in self._experience.trials_by_event and not self._experience.is_never_logged(line)
+            if event in self._experience.trials_by_event
+            and not self._experience.was_log_text_awaited_but_never_seen(line)
         ]
         if not seen or not self._isolating:
             return None
@@ -317,11 +320,13 @@ class _FaultSampler:
         """
         kinds = [get_fault_kind(name.partition(":")[0]) for name in names]
         duration = self._random.choice(durations)
-        quiet = self._random.choice(quiets or self._list_quiet_times(kinds, duration))
+        quiet = self._random.choice(quiets or self._list_possible_gaps_between_faults(kinds, duration))
         isolating = sum(kind.isolates_nodes for kind in kinds)
         return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
-    def _list_quiet_times(self, kinds: Sequence[FaultKind], duration: float) -> Sequence[float]:
+    def _list_possible_gaps_between_faults(
+        self, kinds: Sequence[FaultKind], duration: float
+    ) -> Sequence[float]:
         """Return the pauses between two faults to choose from, for faults of these `kinds` and `duration`.
 
         The pauses are short only if the faults are brief, and none of them restarts a node.

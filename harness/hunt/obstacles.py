@@ -40,12 +40,14 @@ class StartFailureDetector:
             raise HuntAborted(_describe_start_failure(what, ended))
         if (is_systems_fault or ended.state == "skipped") and ended is entries[1]:
             self._suspects_settings = bool(
-                _get_arguments(ended, "setting") - _get_arguments(entries[0], "setting")
+                _get_arguments_for_option(ended, "setting") - _get_arguments_for_option(entries[0], "setting")
             )
         if self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
             raise HuntAborted(_describe_start_failure(what, entries[1]))
-        if why is not None and _get_arguments(ended, "speed") != _get_arguments(entries[0], "speed"):
+        if why is not None and _get_arguments_for_option(ended, "speed") != _get_arguments_for_option(
+            entries[0], "speed"
+        ):
             return  # later trials draw a lower speed (`harness.hunt.speed`)
         self._in_a_row = 0 if why is None else self._in_a_row + 1
         if self._in_a_row >= IN_A_ROW_MAX and not self._suspects_settings:
@@ -59,7 +61,7 @@ def _get_start_failure_reason(entry: EntryRecord) -> str | None:
     return entry.reason if entry.outcome is None else None
 
 
-def _get_arguments(entry: EntryRecord, option: str) -> set[str]:
+def _get_arguments_for_option(entry: EntryRecord, option: str) -> set[str]:
     return {word for word in entry.options if word.startswith(f"--{option}=")}
 
 

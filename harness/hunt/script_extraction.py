@@ -100,7 +100,7 @@ def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
         at_ns = get_effect_time_ns(begun, completed)
         if is_fault_start(begun.f) and at_ns not in unsprung and _has_target(value):
             active.add(kind)
-            step = _build_start(begun, completed, previous_ns, watch, jitter)
+            step = _build_fault_start_step(begun, completed, previous_ns, watch, jitter)
             step = _copy_step_with_leader(step, value, _find_leader(leaders, completed.time / 1e9))
         elif is_fault(begun.f) and not is_fault_start(begun.f) and kind in active:
             active.remove(kind)
@@ -113,10 +113,10 @@ def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
 
 
 def _has_target(value: Mapping[str, Any]) -> bool:
-    return has_fault_taken_effect(_strip_recorded_fields(value))
+    return has_fault_taken_effect(_strip_fault_outcome_fields(value))
 
 
-def _strip_recorded_fields(value: Mapping[str, Any]) -> dict[str, Any]:
+def _strip_fault_outcome_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     order = {name: item for name, item in value.items() if name not in _RECORDED}
     if "call" in value:  # only a description, unlike the `step` of a crash point
         order.pop("step", None)
@@ -125,12 +125,12 @@ def _strip_recorded_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     return order
 
 
-def _build_start(
+def _build_fault_start_step(
     begun: Op, completed: Op, previous_ns: int, watch: tuple[int, str | None] | None, jitter: float
 ) -> ScriptStep:
     value = completed.value
     moment = "" if value.get("missed") else value.get("moment", "")
-    order = _strip_recorded_fields(value)
+    order = _strip_fault_outcome_fields(value)
     if moment.startswith(LOG) and watch is not None:
         after, delay = round_seconds((watch[0] - previous_ns) / 1e9), round_seconds(value["waited"])
         return ScriptStep(after, begun.f, order, moment=moment, logger=watch[1], delay=delay)

@@ -79,7 +79,7 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
             and not self.has_moment_come
             and context.time < due + nanoseconds(LINE_TIMEOUT_SECONDS)
         )
-        label = _format_label(self.position) if is_fault_start(step.f) else None
+        label = _format_step_label(self.position) if is_fault_start(step.f) else None
         operation = fill_in_process_and_time(
             Operation(AWAIT_MOMENT if is_waiting else step.f, label, time=due), context
         )
@@ -98,7 +98,7 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
         return ScriptSchedule(self.steps, self.end_ns, (self.position + 1) % len(self.steps), event.time)
 
 
-def _format_label(position: int) -> str:
+def _format_step_label(position: int) -> str:
     return f"step {position + 1}"
 
 
@@ -112,7 +112,7 @@ class ScriptedNemesis:
     def __init__(self, nemesis: Nemesis, steps: Sequence[ScriptStep]) -> None:
         self.fs = nemesis.fs
         self._nemesis = nemesis
-        self._steps = {_format_label(position): step for position, step in enumerate(steps)}
+        self._steps = {_format_step_label(position): step for position, step in enumerate(steps)}
         self._nodes: dict[str, str] = {}
         """The node that each name stands for. It is always a permutation."""
         self._watcher: EventTriggeredNemesis | None = None
@@ -135,7 +135,7 @@ class ScriptedNemesis:
             return await self._start_fault(environment, step)
         logger, self._logger, self._watcher = self._logger, None, None
         if logger is not None and step.logger is not None:
-            self._bind_script_name_to_node(step.logger, logger)
+            self._bind_placeholder_to_node(step.logger, logger)
         missed = {"missed": True, "note": f"{step.moment} did not come"} if logger is None else {}
         return {**await self._start_fault(environment, step), "moment": step.moment, **missed}
 
@@ -144,7 +144,7 @@ class ScriptedNemesis:
         began = loop.time()
         if step.delay or step.jitter:
             await asyncio.sleep(step.delay + environment.random.uniform(0.0, step.jitter))
-        note = await self._bind_script_name_to_leader(environment, step) if step.leader else {}
+        note = await self._bind_placeholder_to_leader(environment, step) if step.leader else {}
         waited = loop.time() - began
         value = rename_nodes(step.value, self._nodes)
         completion = {**await self._nemesis.invoke(environment, Operation(step.f, value)), **note}
@@ -154,7 +154,7 @@ class ScriptedNemesis:
             completion["waited"] = round(loop.time() - began, 9)
         return completion
 
-    async def _bind_script_name_to_leader(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
+    async def _bind_placeholder_to_leader(self, environment: Environment, step: ScriptStep) -> dict[str, Any]:
         """Make the placeholder node name `step.leader` stand for the node that is the leader now.
 
         Return extra fields for the fault's completion event, which may be none.
@@ -163,16 +163,16 @@ class ScriptedNemesis:
         home = environment.options.restrict_to_datacenter_of(step.leader)
         if step.victims == [step.leader]:
             node, note = await targets.choose_leader(replace(environment, where=home))
-            self._bind_script_name_to_node(step.leader, node)
+            self._bind_placeholder_to_node(step.leader, node)
             return {"target": LEADER, **note}
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOOKUP_SECONDS):
                 leader = await ask_for_leader(environment.system, environment.cluster, home)
                 if leader in environment.cluster.nodes and environment.cluster.is_process_running(leader):
-                    self._bind_script_name_to_node(step.leader, leader)
+                    self._bind_placeholder_to_node(step.leader, leader)
         return {}
 
-    def _bind_script_name_to_node(self, name: str, node: str) -> None:
+    def _bind_placeholder_to_node(self, name: str, node: str) -> None:
         former = next(other for other, named in self._nodes.items() if named == node)
         self._nodes[former], self._nodes[name] = self._nodes[name], node
 

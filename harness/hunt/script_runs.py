@@ -109,7 +109,7 @@ def repeat_script(
             return
 
 
-def is_injectable(scenario: Scenario) -> bool:
+def can_inject_script_faults(scenario: Scenario) -> bool:
     """Return whether the scenario's world can inject the faults of its script on this machine."""
     try:
         build_script_test(scenario)

@@ -89,9 +89,9 @@ class _ProgressPrinter:
         self._say = print_line
         self._shown = {number: len(entry.outcomes) for number, entry in enumerate(record.entries)}
 
-    def print_new_verdicts(self, number: int) -> None:
-        runs = self._record.entries[number].trial_runs
-        for position in range(self._shown.get(number, 0), len(runs)):
+    def print_new_verdicts(self, trial_index: int) -> None:
+        runs = self._record.entries[trial_index].trial_runs
+        for position in range(self._shown.get(trial_index, 0), len(runs)):
             if runs[position].outcome != "setup failed":  # an obstacle, or the result, reports it
-                self._say(result.format_progress_line(self._record, number, position))
-        self._shown[number] = len(runs)
+                self._say(result.format_progress_line(self._record, trial_index, position))
+        self._shown[trial_index] = len(runs)

@@ -97,8 +97,8 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if is_local and world.name == REAL_WORLD and get_option_value(given, "speed") is None:
-        highest_speed = speed.compute_highest_speed(system.get_fault_duration_seconds(test.options))
-    if highest_speed > 1 and (why := speed.explain_missing_speed(world)) is not None:
+        highest_speed = speed.compute_max_speed_factor(system.get_fault_duration_seconds(test.options))
+    if highest_speed > 1 and (why := speed.explain_why_speedup_is_unsupported(world)) is not None:
         highest_speed, left_out["speed"] = 1, why
     return TrialSpace(
         fixed=fixed,

@@ -29,7 +29,7 @@ _REAL_RATE_MAX = 500.0
 _TOLERATED_SHARE = 0.25
 
 
-def compute_highest_speed(fault_seconds: float) -> int:
+def compute_max_speed_factor(fault_seconds: float) -> int:
     """Return the highest `--speed` factor that a hunt's trials may use.
 
     `fault_seconds` is the system's `System.get_fault_duration_seconds`. A system whose faults are short gets
@@ -42,7 +42,7 @@ def compute_highest_speed(fault_seconds: float) -> int:
     return min(_FACTOR_MAX, affordable, int(fault_seconds / _REAL_FAULT_SECONDS_MIN))
 
 
-def explain_missing_speed(world: World) -> str | None:
+def explain_why_speedup_is_unsupported(world: World) -> str | None:
     """Return the reason why `world` does not support `--speed`, or None if it does.
 
     To find out, this opens a cluster of one node and tries to speed up its time.
@@ -63,7 +63,7 @@ def explain_missing_speed(world: World) -> str | None:
     return None
 
 
-def count_slowdowns(entries: Iterable[EntryRecord]) -> int:
+def count_speed_factor_halvings(entries: Iterable[EntryRecord]) -> int:
     """Return how many times to halve the highest `--speed`, given a hunt's earlier trials `entries`.
 
     A sped-up trial that neither passed nor failed is wasted. A share of `_TOLERATED_SHARE` of the sped-up

@@ -73,23 +73,23 @@ def update_or_print_error(root: Path, terminal: TextIO, *, again: bool = False) 
         terminal.write(f"splitbrain: no index of {root}: {type(error).__name__}: {error}\n")
 
 
-def _list_nights_with_stale_pages(seen: StoreSnapshot, again: bool) -> Sequence[str]:
+def _list_nights_with_stale_pages(snapshot: StoreSnapshot, again: bool) -> Sequence[str]:
     """Return the names of the recent nights whose HTML pages must be rewritten.
 
     A page is stale if it is missing, or if its night has new runs or a changed night.json. The last night is
     always included, and with `again` all recent nights are.
     """
-    late = [night.name for night in seen.nights[-_RECENT_PAGES:]]
+    late = [night.name for night in snapshot.nights[-_RECENT_PAGES:]]
     # A killed night could not update its page, so the first run of the next night does.
-    before = late[-_CONCURRENT_NIGHTS_MAX:] if late and late[-1] not in seen.pages else late[-1:]
+    before = late[-_CONCURRENT_NIGHTS_MAX:] if late and late[-1] not in snapshot.pages else late[-1:]
     return [
         name
         for name in late
         if again
-        or name in seen.new
-        or name not in seen.pages
+        or name in snapshot.new
+        or name not in snapshot.pages
         or name in before
-        or _is_page_older_than_record(seen.root, name)
+        or _is_page_older_than_record(snapshot.root, name)
     ]
 
 
@@ -101,21 +101,21 @@ def _is_page_older_than_record(root: Path, night: str) -> bool:
         return False
 
 
-def _write_pages(seen: StoreSnapshot, names: Sequence[str]) -> None:
+def _write_pages(snapshot: StoreSnapshot, names: Sequence[str]) -> None:
     from splitbrain.harness.index.view import build_night_view
 
-    folders = [seen.root / nights.FOLDER / name for name in names]
+    folders = [snapshot.root / nights.FOLDER / name for name in names]
     for folder in folders:
         formats.check_directory_formats(paths.require_safe_path(folder))
     for folder in folders:
         folder.mkdir(parents=True, exist_ok=True)
-    seen = seen.copy_with_night_pages(names)
+    snapshot = snapshot.copy_with_night_pages(names)
     for name, folder in zip(names[:-1], folders, strict=False):
-        _write_night_files(folder, build_night_view(seen, name), is_night_directory=True)
-    last = build_night_view(seen)
+        _write_night_files(folder, build_night_view(snapshot, name), is_night_directory=True)
+    last = build_night_view(snapshot)
     for folder in folders[-1:]:
         _write_night_files(folder, last, is_night_directory=True)
-    _write_night_files(seen.root, last, is_night_directory=False)
+    _write_night_files(snapshot.root, last, is_night_directory=False)
 
 
 def _write_night_files(folder: Path, view: NightView, *, is_night_directory: bool) -> None:

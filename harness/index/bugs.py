@@ -120,19 +120,19 @@ def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
     return sorted(found, key=_bug_sort_key)
 
 
-def _is_inconclusive_problem_obsolete(doubt: Bug, since: Sequence[RunSummary]) -> bool:
+def _is_inconclusive_problem_obsolete(problem: Bug, later_runs: Sequence[RunSummary]) -> bool:
     """Return whether the index should stop listing a problem that made earlier runs inconclusive.
 
-    `doubt` is the problem, and `since` has the runs after its last occurrence. The problem is dropped if it
+    `later_runs` has the runs after its last occurrence. The problem is dropped if it
     did not occur in the current night. A set-up failure is also dropped as soon as the same system has
     started successfully in the same world.
     """
-    if not doubt.runs:
+    if not problem.runs:
         return True
-    last = doubt.last
+    last = problem.last
     return last.outcome == "setup failed" and any(
         (run.system, run.world) == (last.system, last.world) and run.outcome != "setup failed"
-        for run in since
+        for run in later_runs
     )
 
 
@@ -152,28 +152,33 @@ def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
     )
 
 
-def _compute_probability_bug_stays_hidden(seen: int, tried: int, quiet: int) -> float:
-    """Return the probability that a bug which is still present stays hidden for `quiet` runs in a row.
+def _compute_probability_bug_stays_hidden(failures: int, runs: int, later_passes: int) -> float:
+    """Return the probability that a bug which is still present stays hidden for `later_passes` runs in a row.
 
-    The bug's rate is estimated from the past, when it showed in `seen` of `tried` runs. See rule 3 of this
+    The bug's rate is estimated from the past, when it showed in `failures` of `runs` runs. See rule 3 of this
     module.
     """
-    missed = tried - seen + 0.5
+    missed = runs - failures + 0.5
     return math.exp(
-        math.lgamma(missed + quiet) - math.lgamma(missed) + math.lgamma(tried) - math.lgamma(tried + quiet)
+        math.lgamma(missed + later_passes)
+        - math.lgamma(missed)
+        + math.lgamma(runs)
+        - math.lgamma(runs + later_passes)
     )
 
 
-def _count_passes_needed_to_confirm_fix(seen: int, tried: int, quiet: int) -> int | None:
+def _count_passes_needed_to_confirm_fix(failures: int, runs: int, later_passes: int) -> int | None:
     """Return after how many consecutive passing runs a bug counted as fixed, or None if it does not yet.
 
-    The bug showed in `seen` of `tried` runs, and the following `quiet` runs passed. The result is at most
-    `quiet`.
+    The bug showed in `failures` of `runs` runs, and the following `later_passes` runs passed. The result is
+    at most `later_passes`.
     """
-    if _compute_probability_bug_stays_hidden(seen, tried, quiet) >= CHANCE:
+    if _compute_probability_bug_stays_hidden(failures, runs, later_passes) >= CHANCE:
         return None
     return bisect_left(
-        range(quiet), True, key=lambda less: _compute_probability_bug_stays_hidden(seen, tried, less) < CHANCE
+        range(later_passes),
+        True,
+        key=lambda less: _compute_probability_bug_stays_hidden(failures, runs, less) < CHANCE,
     )
 
 

@@ -35,7 +35,7 @@ class ComparedRuns:
     runs: Sequence[RunSummary]
 
 
-def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
+def select_runs_to_compare(snapshot: StoreSnapshot, name: str) -> ComparedRuns:
     """Return the runs that `name`, an argument of `splitbrain compare`, refers to.
 
     `name` is the directory of a run or a night, a night's date, or a version of the system. Raises
@@ -46,24 +46,24 @@ def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
         return ComparedRuns(name, [_read_run_summary(path)])
     wanted = path.resolve().name if path.is_dir() else name
     plain = re.sub(r"\D", "", wanted)
-    for night in reversed(seen.nights):
+    for night in reversed(snapshot.nights):
         dated = len(plain) >= 8 and re.sub(r"\D", "", night.name).startswith(plain)
         if night.name == wanted or (dated and re.fullmatch(r"[\dT:\- ]+", wanted)):
             return ComparedRuns(f"night of {words.format_date_and_time(night.name)}", night.runs)
     runs = [
         run
-        for night in seen.nights
+        for night in snapshot.nights
         for run in night.runs
         if name in (run.version, words.format_system_version(run))
     ]
     if runs:
         return ComparedRuns(words.format_system_version(runs[-1]), runs)
     there = list(
-        dict.fromkeys(words.format_system_version(run) for night in seen.nights for run in night.runs)
+        dict.fromkeys(words.format_system_version(run) for night in snapshot.nights for run in night.runs)
     )
-    late = ", ".join(night.name for night in seen.nights[-3:])
+    late = ", ".join(night.name for night in snapshot.nights[-3:])
     raise UnknownRunSelection(
-        f"{name}: neither a run's directory, nor a night, nor a version in {seen.root}; "
+        f"{name}: neither a run's directory, nor a night, nor a version in {snapshot.root}; "
         + (
             f"there are the nights {late} and the versions {', '.join(there[-5:])}"
             if late
@@ -152,14 +152,14 @@ def _count_runs_with_symptom(runs: _Runs, where: Sequence[tuple[str, ...]], symp
     return sum(symptom in run.symptoms for run in mine), len(mine)
 
 
-def compute_fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float:
+def compute_fisher_p_value(old_failures: int, old_runs: int, new_failures: int, new_runs: int) -> float:
     """Return the two-sided p-value of Fisher's exact test for the difference between two failure rates.
 
-    The rates are `seen / tried` and `again / tried_again`.
+    The rates are `old_failures / old_runs` and `new_failures / new_runs`.
     """
-    total, hits = tried + tried_again, seen + again
-    ways = [comb(tried, k) * comb(tried_again, hits - k) for k in range(min(tried, hits) + 1)]
-    return sum(way for way in ways if way <= ways[seen]) / comb(total, hits)
+    total, hits = old_runs + new_runs, old_failures + new_failures
+    ways = [comb(old_runs, k) * comb(new_runs, hits - k) for k in range(min(old_runs, hits) + 1)]
+    return sum(way for way in ways if way <= ways[old_failures]) / comb(total, hits)
 
 
 def _compare_metrics(old: Sequence[RunSummary], new: Sequence[RunSummary]) -> Iterator[str]:

@@ -124,7 +124,7 @@ class HuntSummary:
                 yield heading, "; ".join(names)
 
 
-def describe_left_out(reasons: Mapping[str, str]) -> list[str]:
+def format_names_grouped_by_reason(reasons: Mapping[str, str]) -> list[str]:
     """Return "names (reason)" for each distinct reason in `reasons`, which maps names to reasons."""
     return [
         f"{', '.join(name for name in reasons if reasons[name] == why)} ({why})"
@@ -165,7 +165,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         "Drawn, but never took effect": sorted({*expected, *tried["moment"]} - happened),
         "Never happened": [event for event in hunt.events if event not in happened],
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
-        "Left out": describe_left_out(hunt.left_out),
+        "Left out": format_names_grouped_by_reason(hunt.left_out),
     }
     return HuntSummary(
         record.spent_seconds,
@@ -200,15 +200,15 @@ def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
     yield from (f"{heading}: {text}" for heading, text in summary.coverage_sections)
 
 
-def format_progress_line(record: NightRecord, number: int, position: int) -> str:
+def format_progress_line(record: NightRecord, trial_index: int, run_index: int) -> str:
     """Return the progress line for a hunt's run that has just been checked.
 
-    `number` identifies the trial. `position` is 0 for its first run, and 1 or more for a rerun.
+    `trial_index` identifies the trial. `run_index` is 0 for its first run, and 1 or more for a rerun.
     """
-    entry = record.entries[number]
-    run = entry.trial_runs[position]
+    entry = record.entries[trial_index]
+    run = entry.trial_runs[run_index]
     assert run.trial is not None
-    name = f"trial {number + 1}" + f", rerun {position}" * bool(position)
+    name = f"trial {trial_index + 1}" + f", rerun {run_index}" * bool(run_index)
     faults = _pluralize(sum(run.trial.faults.values()), "fault")
     cause = "" if run.outcome in KEPT else f": {'; '.join(run.trial.symptoms)}"
     return (
@@ -269,14 +269,14 @@ def _build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[F
             name,
             some,
             max(some, key=lambda one: (_count_reproductions(one), len(one.trial_runs))),
-            _group_other_symptoms(name, some),
+            _group_runs_by_secondary_symptom(name, some),
         )
         for name, some in trials.items()
     ]
     return sorted(causes, key=lambda cause: -len(cause.trials))
 
 
-def _group_other_symptoms(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
+def _group_runs_by_secondary_symptom(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
     """Map each symptom of these trials, other than `cause`, to the directories of the runs that showed it."""
     others: defaultdict[str, list[str]] = defaultdict(list)
     for run in (run for entry in trials for run in entry.trial_runs if run.outcome in FAILED):

@@ -160,18 +160,18 @@ def _list_nights_with_pages(root: Path) -> frozenset[str]:
 
 
 def _read_new_runs(
-    root: Path, there: frozenset[str], known: dict[str, RunSummary]
+    root: Path, directories: frozenset[str], indexed: dict[str, RunSummary]
 ) -> tuple[list[RunSummary], list[UncheckedRun]]:
     """Read the runs that are not in the index yet.
 
-    `there` has the directories of all runs in the store, and `known` maps the directories of indexed runs to
+    `directories` lists all runs in the store, and `indexed` maps the directories of indexed runs to
     their summaries. Return two lists: summaries of the new runs that have a verdict, and the new runs that
     have none.
     """
     new: list[RunSummary] = []
     unjudged: list[UncheckedRun] = []
-    unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
-    find_night = _make_run_to_night_lookup(root, known.values()) if unread else None
+    unread = sorted(directories - indexed.keys(), key=lambda run: run.rpartition("/")[2])
+    find_night = _make_run_to_night_lookup(root, indexed.values()) if unread else None
     for run in unread:
         assert find_night is not None
         folder = root / run
@@ -246,11 +246,7 @@ def _make_run_to_night_lookup(root: Path, known: Iterable[RunSummary]) -> Callab
                 return name
         before = bisect_right(names, stamp)
         last = names[before - 1] if before else None
-        if (
-            last is not None
-            and last not in records
-            and _get_date_of_previous_noon(last) == _get_date_of_previous_noon(stamp)
-        ):
+        if last is not None and last not in records and _get_night_date(last) == _get_night_date(stamp):
             return last
         names.insert(before, stamp)
         return stamp
@@ -258,7 +254,7 @@ def _make_run_to_night_lookup(root: Path, known: Iterable[RunSummary]) -> Callab
     return find_night
 
 
-def _get_date_of_previous_noon(stamp: str) -> str:
+def _get_night_date(stamp: str) -> str:
     """Return the date of the most recent noon before `stamp`. An evening and the next morning get the same
     date."""
     return (parse_timestamp(stamp) - timedelta(hours=12)).strftime("%Y%m%d")

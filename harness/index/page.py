@@ -84,21 +84,23 @@ class CalendarSquare:
     href: str | None
 
 
-def _build_calendar_square(seen: StoreSnapshot, night: Night, up: str) -> CalendarSquare:
+def _build_calendar_square(snapshot: StoreSnapshot, night: Night, root_url: str) -> CalendarSquare:
     tones = {words.TONES[run.outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
-    href = f"{up}{record.FOLDER}/{night.name}/{PAGE}" if night.name in seen.pages else None
+    href = f"{root_url}{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
     return CalendarSquare(night, tone, words.format_outcome_counts(night.runs), href)
 
 
-def _build_calendar_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
+def _build_calendar_by_month(
+    snapshot: StoreSnapshot, root_url: str
+) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
     """Return the calendar's squares, one per night, grouped by month with the newest month first.
 
-    `up` is the relative path from the page to the store's root, for the squares' links.
+    `root_url` is the relative path from the page to the store's root, for the squares' links.
     """
     months = [
-        (f"{month[:4]}-{month[4:]}", [_build_calendar_square(seen, night, up) for night in some])
-        for month, some in groupby(seen.nights, key=lambda night: night.name[:6])
+        (f"{month[:4]}-{month[4:]}", [_build_calendar_square(snapshot, night, root_url) for night in some])
+        for month, some in groupby(snapshot.nights, key=lambda night: night.name[:6])
     ]
     return months[::-1]
 

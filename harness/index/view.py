@@ -49,37 +49,37 @@ class NightView:
         return self.nights[-1].runs if self.nights else ()
 
 
-def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
+def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightView:
     """Collect the data for the overview page of the night `name`, or by default of the last night.
 
     Raises KeyError for an unknown name.
     """
-    shown = list(seen.nights)
+    shown = list(snapshot.nights)
     if name is not None:
         shown = [night for night in shown if night.name <= name]
         if not shown or shown[-1].name != name:
             raise KeyError(name)
     begins = shown[-1].name if shown else ""
-    ends = seen.nights[len(shown)].name if len(shown) < len(seen.nights) else "~"
-    planned = nights.read_record(seen.root, shown[-1]) if shown else None
+    ends = snapshot.nights[len(shown)].name if len(shown) < len(snapshot.nights) else "~"
+    planned = nights.read_record(snapshot.root, shown[-1]) if shown else None
     is_hunt = planned is not None and planned.hunt is not None
     # Each trial has options of its own, so grids and figures have nothing to compare it with.
     late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
-    directory = seen.root / record.FOLDER
+    directory = snapshot.root / record.FOLDER
     comparable = [
         _exclude_hunt_trials(one, directory / one.name)
         for one in late
         if not record.is_hunt(directory / one.name)
     ]
     return NightView(
-        store=seen,
+        store=snapshot,
         nights=shown,
         planned=planned,
-        is_running=planned is not None and record.is_running(seen.root / record.FOLDER / begins),
+        is_running=planned is not None and record.is_running(snapshot.root / record.FOLDER / begins),
         bugs=collect_bugs_with_status(shown),
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
-        unjudged=[one for one in seen.unjudged if begins <= one.start_timestamp < ends][::-1],
+        unjudged=[one for one in snapshot.unjudged if begins <= one.start_timestamp < ends][::-1],
         hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
         planned_hunts=record.read_hunts(directory / begins) if shown else (),
     )

@@ -194,7 +194,7 @@ def describe_bug_history(bug: Bug) -> str:
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
                 f"Fixed{by} on {format_date_and_time(bug.silent.night)}{same}: it was in "
-                f"{often}{_format_version_suffix(bug.last) if changed else ''}, "
+                f"{often}{_format_in_version_phrase(bug.last) if changed else ''}, "
                 f"and is in none of the {bug.quiet} since."
             )
         case "not seen":
@@ -202,12 +202,12 @@ def describe_bug_history(bug: Bug) -> str:
             return (
                 f"Not seen in {runs} that could show it, which may be chance ({format_percent(bug.chance)}): "
                 f"before, it was in {often}. "
-                f"Last seen on {format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
+                f"Last seen on {format_date_and_time(bug.last.night)}{_format_in_version_phrase(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
+                f"{format_date_and_time(bug.last.night)}{_format_in_version_phrase(bug.last)}."
             )
 
 
@@ -228,7 +228,7 @@ def _describe_first_sighting(bug: Bug) -> str:
     return f" with {format_system_version(bug.first)}: {earlier} did not show it on {date}"
 
 
-def _format_version_suffix(run: RunSummary) -> str:
+def _format_in_version_phrase(run: RunSummary) -> str:
     return f" in {format_system_version(run)}" if run.version else ""
 
 
@@ -237,11 +237,11 @@ def format_system_version(run: RunSummary) -> str:
     return f"{run.system} {run.version}".rstrip()
 
 
-def format_bug_frequency(seen: int, tried: int) -> str:
-    """Say that a bug showed in `seen` of `tried` runs, as in "3 of 8 runs that could show it"."""
-    if tried == 1:
+def format_bug_frequency(failures: int, runs: int) -> str:
+    """Say that a bug showed in `failures` of `runs` runs, as in "3 of 8 runs that could show it"."""
+    if runs == 1:
         return "the only run that could show it"
-    return f"{f'all {tried}' if seen == tried else f'{seen} of {tried}'} runs that could show it"
+    return f"{f'all {runs}' if failures == runs else f'{failures} of {runs}'} runs that could show it"
 
 
 def format_flakiness_label(bug: Bug) -> str:

@@ -99,7 +99,7 @@ class RemoteWorker:
             return None
         return result.entry
 
-    def acknowledge(self) -> None:
+    def confirm_update_saved(self) -> None:
         pass
 
     def interrupt(self) -> None:
@@ -191,7 +191,7 @@ def _run_job(encoded_job: bytes) -> bytes:
                 if update is None:
                     break
                 entry = update
-                process.acknowledge()
+                process.confirm_update_saved()
             elif wanted and task.state != "executing":
                 wanted = False
                 process.interrupt()

@@ -99,9 +99,9 @@ class ForkedProcess:
         self.stdout = stdout
         self._status = status
 
-    def send_signal(self, number: int) -> None:
+    def send_signal(self, signal_number: int) -> None:
         with suppress(ProcessLookupError):
-            os.kill(self.pid, number)
+            os.kill(self.pid, signal_number)
 
     def wait(self) -> int:
         """Return the exit code, or the negated number of the signal that ended the worker."""

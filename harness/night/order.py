@@ -62,10 +62,10 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
     return [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
 
 
-def _compute_entry_priority(known: _PreviousEntryResult | None) -> tuple[int, int]:
-    if known is None:
+def _compute_entry_priority(previous: _PreviousEntryResult | None) -> tuple[int, int]:
+    if previous is None:
         return 1, 0
-    return (0, 0) if known.failed else (2, -known.nights_ago)
+    return (0, 0) if previous.failed else (2, -previous.nights_ago)
 
 
 def _count_fault_kinds(nemesis: str) -> int:

@@ -38,7 +38,7 @@ class Worker(Protocol):
         """Wait for the worker's next update of the entry. Return None if the worker has ended."""
         ...
 
-    def acknowledge(self) -> None:
+    def confirm_update_saved(self) -> None:
         """Confirm to the worker that its last update was saved. The worker waits for this before it
         continues.
         """
@@ -104,7 +104,7 @@ class LocalWorkerProcess:
         line = self.stdout.readline()
         return msgspec.json.decode(line, type=EntryRecord) if line.endswith(b"\n") else None
 
-    def acknowledge(self) -> None:
+    def confirm_update_saved(self) -> None:
         self._send_line(b"")
 
     def _send_line(self, line: bytes) -> None:

@@ -245,23 +245,23 @@ class Scheduler:
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
         simulated = {entry.world == SIMULATED_WORLD for entry in self.list_running_entries()}
 
-        def compute_priority(number: int) -> tuple[bool, bool]:
-            entry = self.record.entries[number]
+        def compute_priority(entry_index: int) -> tuple[bool, bool]:
+            entry = self.record.entries[entry_index]
             return entry.because != _FAILED_ON_REAL_PROCESSES, (entry.world == SIMULATED_WORLD) in simulated
 
         return min(possible, key=compute_priority, default=None)
 
-    def _prioritize_simulated_entries_after_failure(self, over: EntryRecord) -> None:
-        """If the finished entry `over` failed on real processes, give priority to the matching simulated
+    def _prioritize_simulated_entries_after_failure(self, finished: EntryRecord) -> None:
+        """If the entry `finished` failed on real processes, give priority to the matching simulated
         entries.
 
         An entry matches if it has the same system and workload. A failure in the simulator is more useful,
         because it can be shrunk.
         """
-        if over.world == SIMULATED_WORLD or over.outcome not in ("invalid", "crashed", "no liveness"):
+        if finished.world == SIMULATED_WORLD or finished.outcome not in ("invalid", "crashed", "no liveness"):
             return
         for entry in self.record.entries:
-            same = (entry.system, entry.workload) == (over.system, over.workload)
+            same = (entry.system, entry.workload) == (finished.system, finished.workload)
             if same and entry.world == SIMULATED_WORLD and entry.state == "planned":
                 entry.because = _FAILED_ON_REAL_PROCESSES
 
@@ -274,7 +274,7 @@ class Scheduler:
                 self._prioritize_simulated_entries_after_failure(self.record.entries[number])
             self._save_after_entry_change(self.record.entries[number])
             if worker is not None:
-                worker.acknowledge()
+                worker.confirm_update_saved()
                 self._on_change(number)
             else:
                 yield self.record.entries[number]
@@ -318,7 +318,7 @@ class Scheduler:
             for _, sender in self._receive_updates():
                 self._try_to_save_record()
                 if sender is not None:
-                    sender.acknowledge()
+                    sender.confirm_update_saved()
         self._try_to_save_record()
 
     def _try_to_save_record(self) -> None:

@@ -331,7 +331,9 @@ def main() -> None:
     job = msgspec.json.decode(orders.readline(), type=EntryJob)
     written: SimpleQueue[bytes] = SimpleQueue()
     over = threading.Event()
-    threading.Thread(target=_read_acknowledgements, args=(orders, written, over), daemon=True).start()
+    threading.Thread(
+        target=_read_confirmations_and_die_if_orphaned, args=(orders, written, over), daemon=True
+    ).start()
 
     def send_update(entry: EntryRecord) -> None:
         told.write(msgspec.json.encode(entry) + b"\n")
@@ -342,10 +344,12 @@ def main() -> None:
     over.set()
 
 
-def _read_acknowledgements(orders: FileIO, written: SimpleQueue[bytes], over: threading.Event) -> None:
-    for line in orders:
-        written.put(line)
-    if not over.is_set():
+def _read_confirmations_and_die_if_orphaned(
+    from_parent: FileIO, confirmations: SimpleQueue[bytes], finished: threading.Event
+) -> None:
+    for line in from_parent:
+        confirmations.put(line)
+    if not finished.is_set():
         os.kill(os.getpid(), signal.SIGKILL)
 
 

@@ -112,7 +112,7 @@ def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
     return NamedAnomaly(verdict, evidence, kind, _HEADLINES[entry] or by_kind, _RANKS[entry])
 
 
-def reword_summary(summary: str) -> str:
+def relabel_stale_compare_and_set(summary: str) -> str:
     """Return a checker's summary, reworded for the report.
 
     Where the summary calls a compare-and-set a stale read, the result says "Stale compare-and-set".
@@ -120,7 +120,7 @@ def reword_summary(summary: str) -> str:
     return _STALE_UPDATE.sub("Stale compare-and-set", summary)
 
 
-def name_broken_invariant(problem: ProblemRecord) -> str:
+def format_broken_invariant_headline(problem: ProblemRecord) -> str:
     """Return the headline for a violation that the simulator saw in a node, or "" for any other problem."""
     is_invariant = problem.kind == "violation" and " (seen on " in problem.message
     name = problem.message.partition(":")[0] if is_invariant else ""

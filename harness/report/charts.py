@@ -428,11 +428,11 @@ def _normalize_member_status(status: str) -> str:
     return status if status in series.STATUSES else "unknown"
 
 
-def _format_duration_tick(decade: float) -> str:
+def _format_duration_tick(seconds: float) -> str:
     unit, size = next(
-        one for one in (("s", 1.0), ("ms", 1e-3), ("µs", 1e-6), ("ns", 1e-9)) if decade >= one[1] * 0.99
+        one for one in (("s", 1.0), ("ms", 1e-3), ("µs", 1e-6), ("ns", 1e-9)) if seconds >= one[1] * 0.99
     )
-    return f"{decade / size:.0f} {unit}"
+    return f"{seconds / size:.0f} {unit}"
 
 
 def _format_interval(start: float, end: float) -> str:

@@ -51,7 +51,7 @@ def find_first_divergence(
     the replicas holds. Keys for which that write is unknown count as the last.
     """
     writes = _index_writes(history)
-    found = [_analyse_difference(key, copies, writes) for key, copies in differences.items()]
+    found = [_build_divergence_for_key(key, copies, writes) for key, copies in differences.items()]
     return min(found, key=lambda one: one.write[0].index if one.write else len(history), default=None)
 
 
@@ -84,7 +84,7 @@ def _strip_key_prefix(key: object) -> str:
     return str(key).rpartition("/")[2]
 
 
-def _analyse_difference(key: str, copies: Mapping[str, Any], writes: _Writes) -> Divergence:
+def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writes) -> Divergence:
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for node, (value, version) in copies.items():
         groups[repr((value, version))].append(node)
@@ -99,11 +99,12 @@ def _analyse_difference(key: str, copies: Mapping[str, Any], writes: _Writes) ->
         key=key,
         odd_nodes=tuple(node for group in others for node in group) if has_largest else (),
         text=", but ".join(
-            f"{_format_copy(*copies[group[0]])} on {format_nodes(group)}" for group in (*others, largest)
+            f"{_format_replica_value(*copies[group[0]])} on {format_nodes(group)}"
+            for group in (*others, largest)
         ),
         write=max(candidates, key=lambda write: write[0].index, default=None),
     )
 
 
-def _format_copy(value: Any, version: int) -> str:
+def _format_replica_value(value: Any, version: int) -> str:
     return "missing" if value is None else format_value(value) + f" (version {version})" * bool(version)

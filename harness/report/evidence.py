@@ -191,21 +191,21 @@ def _compute_event_x_coordinates(
     return x, breaks
 
 
-def _get_node_and_process(history: History, place: int) -> tuple[str, int]:
+def _get_node_and_process(history: History, operation_index: int) -> tuple[str, int]:
     columns = history.operations
-    return history.ops[int(columns.invoke[place])].node or "", int(columns.process[place])
+    return history.ops[int(columns.invoke[operation_index])].node or "", int(columns.process[operation_index])
 
 
-def _format_row_label(history: History, place: int) -> str:
-    op = history.ops[int(history.operations.invoke[place])]
+def _format_row_label(history: History, operation_index: int) -> str:
+    op = history.ops[int(history.operations.invoke[operation_index])]
     return f"{op.node} · process {op.process}" if op.node else f"process {op.process}"
 
 
-def _format_bar_label(history: History, place: int, evidence: Evidence, culprit: bool) -> str:
+def _format_bar_label(history: History, operation_index: int, evidence: Evidence, culprit: bool) -> str:
     columns = history.operations
-    complete = int(columns.complete[place])
-    outcome = int(columns.outcome[place])
-    invoke = history.ops[int(columns.invoke[place])]
+    complete = int(columns.complete[operation_index])
+    outcome = int(columns.outcome[operation_index])
+    invoke = history.ops[int(columns.invoke[operation_index])]
     label = format_operation(invoke, history.ops[complete] if complete >= 0 else None, outcome)
     if "{" in label and len(label) > _STRUCTURE_MAX:
         label = f"{invoke.f} …"
@@ -239,13 +239,13 @@ def _find_anomalous_operation(evidence: Evidence, named: list[int], history: His
     return min(((at, place) for at, place in found if at >= 0), default=(0, None))[1]
 
 
-def _format_bar_tooltip(history: History, place: int) -> str:
+def _format_bar_tooltip(history: History, operation_index: int) -> str:
     columns = history.operations
-    complete = int(columns.complete[place])
-    outcome = int(columns.outcome[place])
-    invoke = history.ops[int(columns.invoke[place])]
+    complete = int(columns.complete[operation_index])
+    outcome = int(columns.outcome[operation_index])
+    invoke = history.ops[int(columns.invoke[operation_index])]
     end = history.ops[complete] if complete >= 0 else None
     until = f" to {end.time / 1e9:.6f} s" if end is not None else ""
     hint = explain_unsuccessful_outcome(outcome, end.error if end is not None else None)
-    did = f"{_format_row_label(history, place)}: {format_operation(invoke, end, outcome)}"
+    did = f"{_format_row_label(history, operation_index)}: {format_operation(invoke, end, outcome)}"
     return f"{did}, {invoke.time / 1e9:.6f} s{until}{f' ({hint})' if hint else ''}"

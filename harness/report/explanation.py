@@ -35,7 +35,7 @@ _CLIENT_ACTIONS = ("compact",)
 
 
 @dataclass(frozen=True, slots=True)
-class AffectedGroup:
+class AffectedOperationGroup:
     """A group of the operations that a failure affected, such as lost writes.
 
     One node completed all of them, while it had the same role and was under the same faults.
@@ -60,7 +60,7 @@ class Explanation:
     """The sentences about roles, faults and operator actions."""
     summary: str
     """The sentence about the affected operations, or "" if there is only one."""
-    groups: list[AffectedGroup]
+    groups: list[AffectedOperationGroup]
     """The largest groups, in the order of time."""
     omitted: int
     """The number of affected operations in the other groups."""
@@ -107,10 +107,10 @@ def build_explanations(run: Run, findings: Sequence[Finding], logs: Sequence[Log
             f"{rank} ({one.headline})" for rank, one in zip((*titles, "Most serious"), findings, strict=True)
         ]
     first, *rest = (narrator.explain(finding, title) for finding, title in zip(findings, titles, strict=True))
-    return [first, *(_remove_repetitions(one, first) for one in rest)]
+    return [first, *(_remove_text_already_shown(one, first) for one in rest)]
 
 
-def _remove_repetitions(explanation: Explanation, earlier: Explanation) -> Explanation:
+def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -> Explanation:
     if explanation.summary == earlier.summary:
         explanation = replace(explanation, summary="", groups=[], omitted=0)
     return replace(explanation, context=[one for one in explanation.context if one != _NO_FAULT])
@@ -126,11 +126,11 @@ class _FindingExplainer:
         self._roles = roles
 
     def explain(self, finding: Finding, title: str) -> Explanation:
-        faults = self._select_faults(finding)
+        faults = self._select_active_or_last_faults(finding)
         context = [
-            *self._describe_roles(finding),
+            *self._describe_node_role(finding),
             *self._describe_faults(finding, faults),
-            *self._describe_actions(finding, faults),
+            *self._describe_operator_actions(finding, faults),
         ]
         groups = self._group_operations(finding.affected) if len(finding.affected) > 1 else []
         largest = sorted(groups, key=lambda group: -group.count)
@@ -138,16 +138,16 @@ class _FindingExplainer:
             finding,
             title,
             context,
-            _summarize_groups(finding, groups) if groups else "",
+            _summarize_affected_operations(finding, groups) if groups else "",
             sorted(largest[:GROUPS_MAX], key=lambda group: group.first),
             sum(group.count for group in largest[GROUPS_MAX:]),
         )
 
-    def _describe_roles(self, finding: Finding) -> Iterator[str]:
+    def _describe_node_role(self, finding: Finding) -> Iterator[str]:
         if len(finding.nodes) == 1 and (role := self._roles.find_role(finding.nodes[0], finding.at)):
             yield f"At that time, {finding.nodes[0]} was {role}."
 
-    def _select_faults(self, finding: Finding) -> list[FaultSpan]:
+    def _select_active_or_last_faults(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that were active on the finding's nodes at the time of the finding.
 
         If none was active, return only the fault on those nodes that had ended most recently, if any.
@@ -156,31 +156,33 @@ class _FindingExplainer:
             [one for one in self._faults if _affects_nodes_of_finding(one, finding)], finding.at
         )
 
-    def _describe_faults(self, finding: Finding, own: Sequence[FaultSpan]) -> Iterator[str]:
+    def _describe_faults(self, finding: Finding, faults_on_nodes: Sequence[FaultSpan]) -> Iterator[str]:
         if not self._faults:
             yield _NO_FAULT
             return
         at, where = finding.at, format_nodes(finding.nodes) or "any node"
         groups: list[tuple[float, str, Sequence[FaultSpan]]] = []
-        if own:
-            which = "In effect" if own[0].is_active(at) else "The last fault before it"
-            groups.append((own[0].measure_distance(at), f"{which} on {where}", own))
+        if faults_on_nodes:
+            which = "In effect" if faults_on_nodes[0].is_active(at) else "The last fault before it"
+            groups.append(
+                (faults_on_nodes[0].compute_seconds_outside_span(at), f"{which} on {where}", faults_on_nodes)
+            )
         if (later := self._select_faults_in_window(finding)) and finding.is_loss:
             groups.append((0.0, "Before it was found missing", later))  # the loss may be as late as they
         elif later:
-            groups.append((later[0].measure_distance(at), f"Afterwards on {where}", later))
+            groups.append((later[0].compute_seconds_outside_span(at), f"Afterwards on {where}", later))
         # A fault elsewhere matters to the reader only if it is at least as recent.
-        since = min(at, max((one.end for one in own), default=0.0))
+        since = min(at, max((one.end for one in faults_on_nodes), default=0.0))
         others = _select_active_or_last_spans(
             [one for one in self._faults if not _affects_nodes_of_finding(one, finding)], at
         )
         if others := [one for one in others if one.end >= since]:
             which = "In effect" if others[0].is_active(at) else "The most recent fault was"
-            groups.append((others[0].measure_distance(at), f"{which} elsewhere", others))
+            groups.append((others[0].compute_seconds_outside_span(at), f"{which} elsewhere", others))
         for _, title, spans in sorted(groups, key=lambda group: group[0]):
             yield f"{title}: {self._format_spans(spans, at)}."
             yield from (one.mechanism for one in spans[:_FAULTS_MAX] if one.mechanism)
-        if not own:
+        if not faults_on_nodes:
             yield f"No fault had touched {where} by {format_seconds(at)}."
 
     def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
@@ -200,7 +202,7 @@ class _FindingExplainer:
             and (finding.is_loss or _affects_nodes_of_finding(one, finding))
         ]
 
-    def _describe_actions(self, finding: Finding, faults: Sequence[FaultSpan]) -> Iterator[str]:
+    def _describe_operator_actions(self, finding: Finding, faults: Sequence[FaultSpan]) -> Iterator[str]:
         at = finding.at
         periods = [(at, at), *((one.begin, min(one.end, at)) for one in faults)]
         periods += [(one.begin, one.begin) for one in self._select_faults_in_window(finding)[:1]]
@@ -250,7 +252,7 @@ class _FindingExplainer:
         end = "the end" if math.isinf(span.end) else format_seconds(span.end)
         return f"{span.text}{victim}, from {format_seconds(span.begin)} to {end}, which {order}"
 
-    def _group_operations(self, operations: Sequence[Op]) -> list[AffectedGroup]:
+    def _group_operations(self, operations: Sequence[Op]) -> list[AffectedOperationGroup]:
         times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
         for op in operations:
             node, at = op.node or "", op.time / 1e9
@@ -258,7 +260,7 @@ class _FindingExplainer:
                 node, self._roles.find_role(node, at), self._describe_active_or_next_faults(node, at)
             ].append(at)
         return [
-            AffectedGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
+            AffectedOperationGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
             for (node, role, faults), found in times.items()
         ]
 
@@ -282,9 +284,9 @@ def _select_active_or_last_spans(spans: Sequence[FaultSpan], at: float) -> list[
     return active or sorted((one for one in spans if one.end < at), key=lambda one: one.end)[-1:]
 
 
-def _summarize_groups(finding: Finding, groups: Sequence[AffectedGroup]) -> str:
+def _summarize_affected_operations(finding: Finding, groups: Sequence[AffectedOperationGroup]) -> str:
     """Return a sentence such as "All 32 lost writes were acknowledged by n2 (the leader), between ..."."""
-    by_node: defaultdict[str, list[AffectedGroup]] = defaultdict(list)
+    by_node: defaultdict[str, list[AffectedOperationGroup]] = defaultdict(list)
     for group in groups:
         by_node[group.node].append(group)
     total = len(finding.affected)

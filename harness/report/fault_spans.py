@@ -51,7 +51,7 @@ class FaultSpan:
         """Return whether the fault may have been in effect at the time `at`, counting from its request."""
         return self.requested <= at <= self.end
 
-    def measure_distance(self, at: float) -> float:
+    def compute_seconds_outside_span(self, at: float) -> float:
         """Return how many seconds the time `at` lies before or after this span, or 0 if it is within it."""
         return max(self.requested - at, at - self.end, 0.0)
 
@@ -97,12 +97,12 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     # An action is over when its start completes, unless it continues in the background.
     end_ns = completed_ns if is_action and not value.get("background") else fault.end_ns
     text, delay, mechanism = _describe_fault(fault, value, hit, nodes), 0.0, ""
-    if firings := _list_firings(value):
+    if firings := _list_syscall_fault_hits(value):
         after, node = firings[0]
         if value.get("absence") is None:  # otherwise it began with a kill
             delay = after
         text += f", fired at {format_seconds(fault.begin_ns / 1e9 + after)}" + f" on {node}" * (len(hit) > 1)
-        mechanism = _describe_firing(value, node, fault.begin_ns / 1e9 + after)
+        mechanism = _describe_syscall_fault_hit(value, node, fault.begin_ns / 1e9 + after)
     return FaultSpan(
         requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9 + delay,
         begin=fault.begin_ns / 1e9 + delay,
@@ -123,7 +123,7 @@ def _list_named_nodes(value: Any, *fields: str) -> list[str]:
     return [*map(str, next((one for one in named if one and isinstance(one, list | dict)), ()))]
 
 
-def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str]]:
+def _list_syscall_fault_hits(value: Mapping[str, Any]) -> list[tuple[float, str]]:
     """Return (seconds since the fault began, node) for each node that a system call fault hit, in time order.
 
     `value` is the fault's value in the history.
@@ -136,7 +136,7 @@ def _list_firings(value: Mapping[str, Any]) -> list[tuple[float, str]]:
     )
 
 
-def _describe_firing(value: Mapping[str, Any], node: str, at: float) -> str:
+def _describe_syscall_fault_hit(value: Mapping[str, Any], node: str, at: float) -> str:
     """Say what happened to the system call that `node` made at the time `at`, or return "" if unknown."""
     call, action = value["fired"][node], value.get("action")
     held = call["held"] if isinstance(call.get("held"), int | float) else None

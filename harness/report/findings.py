@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 
 from splitbrain.harness.faults.timeline import (
     find_unsurvivable_fault_times,
-    is_exit_allowed,
+    is_node_exit_excused_by_fault,
     list_injected_faults,
 )
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.anomalies import NamedAnomaly, name_broken_invariant, rank_anomalies
+from splitbrain.harness.report.anomalies import NamedAnomaly, format_broken_invariant_headline, rank_anomalies
 from splitbrain.harness.report.divergence import Divergence, find_first_divergence, parse_differences
 from splitbrain.harness.report.formatting import format_nodes, format_operation, format_seconds
 from splitbrain.harness.store import ProblemRecord, Results
@@ -57,16 +57,18 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
     anomalies = [
         replace(one, evidence=anomaly.evidence)
         for anomaly in rank_anomalies(results)
-        for one in _locate_anomaly(operations, anomaly)
+        for one in _build_anomaly_findings(operations, anomaly)
     ]
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
-    problems = [one for problem in results.problems for one in _locate_problem(problem, end)]
+    problems = [
+        one for problem in results.problems for one in _build_crash_or_invariant_findings(problem, end)
+    ]
     if any(fault.kind_definition.safety_only for fault in list_injected_faults(history)):
         times = find_unsurvivable_fault_times(history)
         problems = [
             one
             for one in problems
-            if one.headline != _CRASH or not is_exit_allowed(times, one.nodes[0], one.at)
+            if one.headline != _CRASH or not is_node_exit_excused_by_fault(times, one.nodes[0], one.at)
         ]
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
     if not found:
@@ -118,7 +120,7 @@ class _OperationIndex:
         return f"“{begun.f if '{' in text or len(text) > 48 else text}”{key}"
 
 
-def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Iterator[Finding]:
+def _build_anomaly_findings(operations: _OperationIndex, anomaly: NamedAnomaly) -> Iterator[Finding]:
     evidence, headline = anomaly.evidence, anomaly.headline or f"A violation of {anomaly.verdict.checker}"
     if evidence is None:
         return
@@ -127,7 +129,7 @@ def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Itera
             divergence := find_first_divergence(operations.history, differences)
         ):
             count = anomaly.verdict.details.get("keys that differ", len(differences))
-            yield _locate_divergence(operations, headline, divergence, len(differences), count)
+            yield _build_divergence_finding(operations, headline, divergence, len(differences), count)
         return
     events = operations.list_events(evidence.operations)
     affected = tuple(operations.list_events(evidence.details.get("affected")))
@@ -136,7 +138,7 @@ def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Itera
     if anomaly.kind in _LOSSES and (acknowledged := [op for op in events[:-1] if op.type == "ok"]):
         seen, missed = (operations.list_events(evidence.details.get(one)) for one in ("seen", "missed"))
         write = (affected or acknowledged)[0]
-        yield _locate_loss(operations, headline, write, seen, (missed or events)[-1], affected)
+        yield _build_lost_write_finding(operations, headline, write, seen, (missed or events)[-1], affected)
         return
     begun, ended = operations.find_operation(
         (affected or operations.list_events(evidence.accused) or events[-1:])[0]
@@ -155,7 +157,7 @@ def _locate_anomaly(operations: _OperationIndex, anomaly: NamedAnomaly) -> Itera
     yield finding
 
 
-def _locate_loss(
+def _build_lost_write_finding(
     operations: _OperationIndex,
     headline: str,
     write: Op,
@@ -171,8 +173,8 @@ def _locate_loss(
     at = write.time / 1e9
     verb = "showed" if write.f == "read" else "acknowledged"
     text = f"At {format_seconds(at)}, {write.node or 'the system'} {verb} {operations.describe(write)}. "
-    text += f"It was still read {_describe_place(seen[0])}, and" if seen else "It"
-    text += f" was missing {_describe_place(missed)}."
+    text += f"It was still read {_describe_node_and_time(seen[0])}, and" if seen else "It"
+    text += f" was missing {_describe_node_and_time(missed)}."
     window = (max(op.time for op in (write, *seen)) / 1e9, missed.time / 1e9)
     return Finding(
         headline,
@@ -186,7 +188,7 @@ def _locate_loss(
     )
 
 
-def _locate_divergence(
+def _build_divergence_finding(
     operations: _OperationIndex, headline: str, divergence: Divergence, recorded: int, count: int
 ) -> Finding:
     end = operations.history.ops[-1].time / 1e9
@@ -202,9 +204,8 @@ def _locate_divergence(
     begun, ended = divergence.write
     event = ended if ended is not None and ended.type == "ok" else begun
     verb = "sent" if event is begun else "acknowledged"
-    text += (
-        f" The newest of these values is from {operations.describe(begun)}, {verb} {_describe_place(event)}."
-    )
+    where = _describe_node_and_time(event)
+    text += f" The newest of these values is from {operations.describe(begun)}, {verb} {where}."
     if count > 1:
         among = (
             f"{count:,} differing keys"
@@ -215,7 +216,7 @@ def _locate_divergence(
     return Finding(headline, event.time / 1e9, odd, text, (event.time / 1e9, end))
 
 
-def _locate_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
+def _build_crash_or_invariant_findings(problem: ProblemRecord, end: float) -> Iterator[Finding]:
     """Yield a `Finding` if `problem` is a node's crash or a broken invariant, and nothing for other problems.
 
     A broken invariant stops a simulated run, so its time is `end`, the time at which the run ended.
@@ -227,12 +228,12 @@ def _locate_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
     elif problem.kind == "violation" and (seen := re.search(r" \(seen on (\S+)\)", problem.message)):
         node = (re.findall(r"\bn\d+\b", problem.message) or [seen[1]])[0]  # the message's subject
         text = f"At {format_seconds(end)}, an invariant about {node} was found broken."
-        yield Finding(name_broken_invariant(problem) or "A broken invariant", end, (node,), text)
+        yield Finding(format_broken_invariant_headline(problem) or "A broken invariant", end, (node,), text)
 
 
 def _list_nodes(event: Op) -> tuple[str, ...]:
     return (event.node,) if event.node else ()
 
 
-def _describe_place(event: Op) -> str:
+def _describe_node_and_time(event: Op) -> str:
     return f"{f'on {event.node} ' if event.node else ''}at {format_seconds(event.time / 1e9)}"

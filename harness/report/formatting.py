@@ -10,7 +10,11 @@ from datetime import datetime
 from typing import Any, Literal
 
 from splitbrain.harness.history import OK, OPEN, Op
-from splitbrain.harness.report.anomalies import name_anomalies, name_broken_invariant, rank_anomalies
+from splitbrain.harness.report.anomalies import (
+    format_broken_invariant_headline,
+    name_anomalies,
+    rank_anomalies,
+)
 from splitbrain.harness.store import Outcome, Results
 from splitbrain.harness.verdict import Verdict
 
@@ -49,11 +53,11 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
         named = [one.headline for one in rank_anomalies(results)]
-        words = next(filter(None, [*named, *map(name_broken_invariant, results.problems)]), words)
+        words = next(filter(None, [*named, *map(format_broken_invariant_headline, results.problems)]), words)
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
         words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)
-    why = remove_quoted_evidence(_choose_summary(results), results.verdicts)
+    why = remove_quoted_evidence(_choose_summary_for_headline(results), results.verdicts)
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
@@ -61,7 +65,7 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     return words, tone, why[:1].upper() + why[1:]
 
 
-def _choose_summary(results: Results) -> str:
+def _choose_summary_for_headline(results: Results) -> str:
     """Return the summary to show with the report's headline, which names the most serious anomaly.
 
     This is normally `results.summary`. If that describes another invalid verdict, return the summary of the
@@ -197,11 +201,11 @@ def format_operation(invoke: Op, complete: Op | None, outcome: int) -> str:
     return f"{f} {format_value(argument)} → {format_value(result)}"
 
 
-def _format_transaction(value: Any, known: bool) -> str | None:
+def _format_transaction(value: Any, has_read_results: bool) -> str | None:
     """Format a transaction as, for example, "r x [1 2], append y 3". Return None if `value` is not a
     transaction.
 
-    `known` says whether the reads' results are known. If not, they are shown as "…".
+    `has_read_results` says whether the reads' results are known. If not, they are shown as "…".
     """
     if not isinstance(value, list) or not value:
         return None
@@ -214,7 +218,7 @@ def _format_transaction(value: Any, known: bool) -> str | None:
             ends = argument if len(argument) <= 6 else [argument[0], "…", *argument[-3:]]
             text = f"[{' '.join(map(str, ends))}]"
         else:
-            text = format_value(argument, 20) if known or f != "r" else "…"
+            text = format_value(argument, 20) if has_read_results or f != "r" else "…"
         parts.append(f"{f} {key} {text}")
     return ", ".join(parts)
 

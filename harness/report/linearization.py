@@ -231,8 +231,8 @@ class _LinearizationLayout:
             return sorted(indices, key=lambda at: self.moments[at][0])
         start, finish = self.moments[self.stuck if self.stuck is not None else indices[-1]]
 
-        def compute_distance_to_unlinearizable_operation(at: int) -> tuple[float, float]:
-            began, ended = self.moments[at]
+        def compute_distance_to_unlinearizable_operation(index: int) -> tuple[float, float]:
+            began, ended = self.moments[index]
             before = start[0] - ended[0] if ended is not None else 0.0
             after = began[0] - finish[0] if finish is not None else 0.0
             return max(before, after, 0.0), abs(start[0] - began[0])
@@ -284,8 +284,8 @@ class _LinearizationLayout:
         open_end = max([*x.values(), *ends]) + 40 if ends else 0.0
         return x, dots, breaks, max([*x.values(), open_end, lane])
 
-    def _has_known_end(self, at: int) -> bool:
-        return self.moments[at][1] is not None
+    def _has_known_end(self, index: int) -> bool:
+        return self.moments[index][1] is not None
 
     def _compute_seconds_between_events(
         self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]
@@ -299,36 +299,42 @@ class _LinearizationLayout:
         before, after = (self._get_event_time(moment, owner[moment]) for moment in (one, other))
         return 0.0 if before is None or after is None else (after - before) / 1e9
 
-    def _get_event_time(self, moment: _Moment, at: int) -> float | None:
-        one = self.operations[at]
-        return one.start if moment == self.moments[at][0] else one.finish
+    def _get_event_time(self, moment: _Moment, index: int) -> float | None:
+        one = self.operations[index]
+        return one.start if moment == self.moments[index][0] else one.finish
 
-    def _format_bar_label(self, at: int) -> str:
-        text = format_value(self.operations[at].text, LABEL_MAX)
-        return f"✕ {text}" if at == self.stuck else text if self._has_known_end(at) else f"{text} (unknown)"
+    def _format_bar_label(self, index: int) -> str:
+        text = format_value(self.operations[index].text, LABEL_MAX)
+        return (
+            f"✕ {text}"
+            if index == self.stuck
+            else text
+            if self._has_known_end(index)
+            else f"{text} (unknown)"
+        )
 
-    def _format_state_label(self, number: int) -> str:
-        """Return the label of the state after `number` steps, or "" if the evidence has no states."""
+    def _format_state_label(self, state_index: int) -> str:
+        """Return the label of the state after `state_index` steps, or "" if the evidence has no states."""
         if not self.states:
             return ""
-        following = self.order[number] if number < len(self.order) else None
+        following = self.order[state_index] if state_index < len(self.order) else None
         cut = following is not None and following not in self.shown
-        return format_value(self.states[number], STATE_MAX) + (" …" if cut else "")
+        return format_value(self.states[state_index], STATE_MAX) + (" …" if cut else "")
 
-    def _compute_state_label_width(self, number: int) -> float:
-        return _compute_label_width(self._format_state_label(number)) if self.states else 0.0
+    def _compute_state_label_width(self, state_index: int) -> float:
+        return _compute_label_width(self._format_state_label(state_index)) if self.states else 0.0
 
-    def _describe_operation(self, at: int) -> str:
-        one = self.operations[at]
-        text = f"{self.names[at][2]}: {one.text}"
+    def _describe_operation(self, index: int) -> str:
+        one = self.operations[index]
+        text = f"{self.names[index][2]}: {one.text}"
         if self.timed and one.start is not None:
             until = ", outcome unknown" if one.finish is None else f" to {one.finish / 1e9:.6f} s"
             text += f", {'from ' if one.finish is None else ''}{one.start / 1e9:.6f} s{until}"
-        if at == self.stuck:
+        if index == self.stuck:
             after = f" The state is {self.states[-1]} after the last step." if self.states else ""
             why = f" {self.given.why}" if self.given.why not in self.summary else ""
             return f"{text}. It fits nowhere in the order.{after}{why}"
-        number = self.number.get(at)
+        number = self.number.get(index)
         if number is None:
             return f"{text}. Not part of the partial linearization."
         state = f", after which the state is {self.states[number]}" if self.states else ""
@@ -387,14 +393,18 @@ def _build_event_sort_keys(
 
 
 def _row_sort_key(
-    history: History | None, one: _RecordedOperation, place: int | None
+    history: History | None, one: _RecordedOperation, operation_index: int | None
 ) -> tuple[str, int, str]:
     """Return (node, process, label) for the diagram row of the operation `one`. Rows are sorted by this
     tuple.
 
-    `place` is the operation's index in the history, or None if it is not there.
+    `operation_index` is the operation's index in the history, or None if it is not there.
     """
-    node = history.ops[int(history.operations.invoke[place])].node if history and place is not None else None
+    node = (
+        history.ops[int(history.operations.invoke[operation_index])].node
+        if history and operation_index is not None
+        else None
+    )
     number = one.process if isinstance(one.process, int) else -1
     name = f"process {one.process}"
     return node or "", number, f"{node} · {name}" if node else name

@@ -31,7 +31,7 @@ _SLACK_SECONDS = 0.1
 """The error of a fault's recorded times, and of the order of a log's lines."""
 
 
-class ClockPeriod(NamedTuple):
+class ClockSkewPeriod(NamedTuple):
     """A period of a run in which a node's wall clock had one skew.
 
     At the time `begin`, the clock was `offset` seconds ahead. It then gained `drift` seconds per second.
@@ -48,7 +48,7 @@ class LineTime(NamedTuple):
     is_uncertain: bool
 
 
-def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockPeriod]:
+def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockSkewPeriod]:
     """Yield the periods in which a clock fault made the node's wall clock wrong.
 
     A strobe fault, which flips the clock between two offsets, yields its period once for each offset.
@@ -58,7 +58,7 @@ def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockPer
         if isinstance(clocks, Mapping) and isinstance(clock := clocks.get(node), Mapping):
             offset, drift, strobe = (float(clock.get(name) or 0) for name in ("offset", "drift", "strobe"))
             for one in {offset, offset + strobe}:
-                yield ClockPeriod(fault.begin_ns / 1e9, fault.end_ns / 1e9, one, drift)
+                yield ClockSkewPeriod(fault.begin_ns / 1e9, fault.end_ns / 1e9, one, drift)
 
 
 class LogClock:
@@ -68,22 +68,24 @@ class LogClock:
     clock faults, which `skewed` lists.
     """
 
-    def __init__(self, began: datetime | None, seconds: float, skewed: Sequence[ClockPeriod] = ()) -> None:
+    def __init__(
+        self, began: datetime | None, seconds: float, skewed: Sequence[ClockSkewPeriod] = ()
+    ) -> None:
         self._began = began
         self._seconds = seconds
         edges = sorted({(one.begin, one.end) for one in skewed})
         ends = [-math.inf, *(end for _, end in edges)]
         begins = [*(begin for begin, _ in edges), math.inf]
-        self._periods = [*skewed, *map(ClockPeriod, ends, begins)]
+        self._periods = [*skewed, *map(ClockSkewPeriod, ends, begins)]
 
     def compute_line_time(self, line: str, previous: float = -math.inf) -> LineTime | None:
         """Return the line's time, or None if it has none. `previous` is the time of the line before it."""
-        match = _find_stamp(line)
+        match = _find_timestamp(line)
         if match is None:
             return None
         is_coarse = match["fraction"] is None
         slack = _SLACK_SECONDS + is_coarse
-        for stamp in self._list_candidate_run_seconds(match):
+        for stamp in self._list_possible_times_since_run_start(match):
             if times := sorted(self._undo_skew(stamp, slack)):
                 ordered = [one for one in times if one >= previous - slack] or times[-1:]
                 at = ordered[0]
@@ -92,12 +94,12 @@ class LogClock:
                 return LineTime(round(at, 6), is_coarse or ordered[-1] - ordered[0] > _SLACK_SECONDS)
         return None
 
-    def _list_candidate_run_seconds(self, match: re.Match[str]) -> Iterator[float]:
+    def _list_possible_times_since_run_start(self, match: re.Match[str]) -> Iterator[float]:
         """Yield the possible meanings of the matched timestamp, in seconds since the run began.
 
         A timestamp with a time zone has one. One without has two: in the run's time zone, and in UTC.
         """
-        if self._began is not None and (moment := _parse_stamp(match)):
+        if self._began is not None and (moment := _parse_timestamp(match)):
             for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:
                 yield (moment.replace(tzinfo=zone) - self._began).total_seconds()
 
@@ -112,15 +114,15 @@ class LogClock:
 
 def read_timestamp(line: str) -> datetime | None:
     """Return the line's timestamp as its node wrote it, or None. One without a zone is read as UTC."""
-    moment = _parse_stamp(match) if (match := _find_stamp(line)) else None
+    moment = _parse_timestamp(match) if (match := _find_timestamp(line)) else None
     return moment and moment.replace(tzinfo=moment.tzinfo or UTC)
 
 
-def _find_stamp(line: str) -> re.Match[str] | None:
+def _find_timestamp(line: str) -> re.Match[str] | None:
     return (_IN_JSON.search(line) if line.startswith("{") else None) or _AT_START.match(line)
 
 
-def _parse_stamp(match: re.Match[str]) -> datetime | None:
+def _parse_timestamp(match: re.Match[str]) -> datetime | None:
     day = f"{match['year']}-{match['month']}-{match['day']}"
     if match["redis_year"]:
         day = f"{match['redis_year']}-{_MONTHS.index(match['redis_month']) + 1:02}-{match['redis_day']}"

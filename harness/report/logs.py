@@ -15,7 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO
 
-from splitbrain.harness.report.log_times import ClockPeriod, LineTime, LogClock
+from splitbrain.harness.report.log_times import ClockSkewPeriod, LineTime, LogClock
 
 BUDGET_BYTES = 4 << 20
 """The size limit for all nodes' logs together."""
@@ -79,7 +79,7 @@ def read(
     logs: int,
     began: datetime | None,
     seconds: float,
-    skewed: Sequence[ClockPeriod] = (),
+    skewed: Sequence[ClockSkewPeriod] = (),
     focus: float | None = None,
 ) -> Log:
     """Read one node's log for the report. If it is too long, keep its head, its tail, and the lines around
@@ -124,7 +124,7 @@ def _choose_byte_ranges(
     edge = keep // _HEAD_PART
     middle = keep - 2 * edge
     # What led to the failure is more useful than what followed it.
-    begin = size if focus is None else _find_offset(file, size, clock, focus) - middle * 2 // 3
+    begin = size if focus is None else _find_byte_offset_at_time(file, size, clock, focus) - middle * 2 // 3
     if begin <= edge:
         return [(0, keep - edge), (size - edge, size)]
     if begin + middle >= size - edge:
@@ -132,7 +132,7 @@ def _choose_byte_ranges(
     return [(0, edge), (begin, begin + middle), (size - edge, size)]
 
 
-def _find_offset(file: BinaryIO, size: int, clock: LogClock, at: float) -> int:
+def _find_byte_offset_at_time(file: BinaryIO, size: int, clock: LogClock, at: float) -> int:
     """Return the approximate offset of the lines from the time `at`, by binary search."""
     low, high = 0, size
     while high - low > _PROBE_BYTES // 8:

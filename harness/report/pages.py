@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import formatting
-from splitbrain.harness.report.anomalies import reword_summary
+from splitbrain.harness.report.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.store import paths
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def _get_template_environment(directory: Path) -> Environment:
         "size": formatting.format_size,
         "moment": formatting.format_timestamp,
         "figures": formatting.list_verdict_details,
-        "reworded": reword_summary,
+        "reworded": relabel_stale_compare_and_set,
         "fault_name": formatting.format_fault_name,
         "leaders": formatting.format_leaders,
         "count": lambda number: f"{number:,}",

@@ -26,7 +26,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import report, store
-from splitbrain.harness.faults.timeline import ANY_NODE, is_exit_allowed
+from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
 from splitbrain.harness.history import History
 from splitbrain.harness.report.anomalies import name_anomalies
 from splitbrain.harness.run.problems import Problem
@@ -93,9 +93,9 @@ def check_history_and_decide_outcome(
     violations and errors of the harness affect the outcome.
     """
     verdicts = [check(one, history, CHECK_TIMEOUT) for one in checkers]
-    problems = _filter_speed_problem(verdicts, problems, safety_only)
+    problems = _drop_speed_problem_if_irrelevant(verdicts, problems, safety_only)
     verdicts = [
-        downgrade_verdict_if_explained_by_problems(one, _drop_later_crashes(problems, one, history))
+        downgrade_verdict_if_explained_by_problems(one, _drop_crashes_after_evidence(problems, one, history))
         for one in verdicts
     ]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
@@ -111,7 +111,7 @@ def check_history_and_decide_outcome(
     )
 
 
-def _drop_later_crashes(
+def _drop_crashes_after_evidence(
     problems: Sequence[Problem | ProblemRecord], verdict: Verdict, history: History
 ) -> Sequence[Problem | ProblemRecord]:
     """Return the problems, without the crashes that came too late to explain the verdict's evidence."""
@@ -128,7 +128,7 @@ def _drop_later_crashes(
     return [problem for problem in problems if problem.at is None or problem.at <= latest]
 
 
-def _filter_speed_problem(
+def _drop_speed_problem_if_irrelevant(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> Sequence[Problem | ProblemRecord]:
     """Return the problems, without the "speed" problem unless it may explain why the run did not pass.
@@ -138,13 +138,15 @@ def _filter_speed_problem(
     """
     speed = [problem for problem in problems if problem.kind == "speed"][:1]
     others = [problem for problem in problems if problem.kind != "speed"]
-    is_late = any(problem.kind in _TIMED for problem in others) or any(map(_can_slowness_explain, verdicts))
+    is_late = any(problem.kind in _TIMED for problem in others) or any(
+        map(_can_slowness_explain_verdict, verdicts)
+    )
     if speed and is_late and decide_outcome(verdicts, others, safety_only)[0] not in store.KEPT:
         return [*speed, *others]
     return others
 
 
-def _can_slowness_explain(verdict: Verdict) -> bool:
+def _can_slowness_explain_verdict(verdict: Verdict) -> bool:
     """Return whether a slow machine could have caused the verdict.
 
     It could if the verdict reports a missed time bound, or nodes that did not serve requests.
@@ -195,7 +197,7 @@ def decide_outcome(
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)
         for problem in problems
-        if not (safety_only and _is_excused(problem, excused_from))
+        if not (safety_only and _is_ignored_in_safety_only_run(problem, excused_from))
     ]
     reasons += [
         (verdict_to_outcome(verdict), f"{verdict.checker}: {verdict.summary}")
@@ -233,11 +235,13 @@ def _find_times_from_which_nodes_may_exit(verdicts: Sequence[Verdict], safety_on
     return times
 
 
-def _is_excused(problem: Problem | ProblemRecord, excused_from: Mapping[str, float]) -> bool:
+def _is_ignored_in_safety_only_run(
+    problem: Problem | ProblemRecord, excused_from: Mapping[str, float]
+) -> bool:
     """Return whether a problem is ignored in a run that checks only safety."""
     node = problem.message.partition(" ")[0]  # the message of a crash begins with its node
     return problem.kind in _EXCUSED and (
-        problem.at is None or is_exit_allowed(excused_from, node, problem.at)
+        problem.at is None or is_node_exit_excused_by_fault(excused_from, node, problem.at)
     )
 
 

@@ -42,15 +42,15 @@ class CpuLoadMonitor:
         Only the first EXTRA_WAITS timeouts of a run can be extended.
         """
         earlier, self._sample = self._sample, load.sample_cpu_counters()
-        is_saturated = self.was_last_wait_saturated = _is_saturated(earlier, self._sample)
+        is_saturated = self.was_last_wait_saturated = _was_cpu_saturated_between(earlier, self._sample)
         self._has_saturated_wait |= is_saturated
         self._waits_left -= 1
         return is_saturated and self._waits_left >= 0
 
     def was_saturated(self) -> bool:
         """Return whether the processors were saturated over the whole run, or over a wait that timed out."""
-        return self._has_saturated_wait or _is_saturated(self._first, load.sample_cpu_counters())
+        return self._has_saturated_wait or _was_cpu_saturated_between(self._first, load.sample_cpu_counters())
 
 
-def _is_saturated(earlier: load.CpuSample, later: load.CpuSample) -> bool:
+def _was_cpu_saturated_between(earlier: load.CpuSample, later: load.CpuSample) -> bool:
     return (later.compute_load_since(earlier) or 0.0) >= SATURATED

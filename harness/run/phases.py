@@ -84,9 +84,9 @@ class PhaseRunner:
         with speed_up_running_loop(self.test.options.speed):
             self.driver.recorder.reset_clock()
             on_start()
-            await self._run_and_close_clients()
+            await self._run_phases_and_clean_up()
 
-    async def _run_and_close_clients(self) -> None:
+    async def _run_phases_and_clean_up(self) -> None:
         script, recorder = self.test.script, self.driver.recorder
         self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:

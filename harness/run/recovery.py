@@ -153,7 +153,7 @@ class RecoveryPhase:
             if silent:
                 await probe_unrecovered_nodes()
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
-        if is_late and ((not silent and settling.done()) or self._was_last_wait_saturated()):
+        if is_late and ((not silent and settling.done()) or self._was_cpu_saturated_in_last_wait()):
             self.problems.add("crowded", CROWDED)
         elif not self.problems.has_kind("interrupted") and self.driver.now() >= deadline:
             if silent:
@@ -172,7 +172,7 @@ class RecoveryPhase:
         has_crashed = not all(map(self.cluster.is_process_running, set(self.test.nodes) - self.left_out))
         return not has_crashed and self.crowding.should_extend_timeout()
 
-    def _was_last_wait_saturated(self) -> bool:
+    def _was_cpu_saturated_in_last_wait(self) -> bool:
         return self.crowding is not None and self.crowding.was_last_wait_saturated
 
     def _add_recovery_problem(self, what: str, healed: int) -> None:

@@ -69,7 +69,7 @@ def list_first_candidates(
     def build_scenario_with_faults(kept: Sequence[int]) -> Scenario:
         window = select_steps_of_faults(steps, kept)
         if window:
-            ended = recorded[kept[0]].at + compute_round_seconds(window[1:])
+            ended = recorded[kept[0]].at + sum_step_delay_seconds(window[1:])
             lag = seen - ended if kept[-1] == before[-1] and not is_seen_late else 0.0
             rest = min(max(steps[kept[0]].after, lag, _REST_SECONDS_MIN), _REST_SECONDS_MAX)
             window[0] = replace(window[0], after=round_seconds(rest))
@@ -117,13 +117,13 @@ def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
             _iter_variants_with_fewer_nodes,
             _iter_variants_with_shorter_trial,
             _iter_variants_with_one_target_node,
-            _iter_variants_with_longer_trial_or_rest,
+            _iter_variants_with_more_time,
         ),
     )
     return {way.__name__: _deduplicate([one for one in way(best) if one != best]) for way in ways}
 
 
-def compute_round_seconds(steps: Sequence[ScriptStep]) -> float:
+def sum_step_delay_seconds(steps: Sequence[ScriptStep]) -> float:
     """Return the seconds that one pass through `steps` takes, counting only their fixed delays.
 
     Waits for a triggering event, such as an election or a log line, are not included.
@@ -157,7 +157,7 @@ def _choose_time_limit(steps: Sequence[ScriptStep], speed: int) -> float:
     this `speed` fit into the minute for which `splitbrain replay` repeats a script.
     """
     return max(
-        TRIAL_SECONDS, min(float(math.ceil(2.5 * compute_round_seconds(steps))), 2 * TRIAL_SECONDS * speed)
+        TRIAL_SECONDS, min(float(math.ceil(2.5 * sum_step_delay_seconds(steps))), 2 * TRIAL_SECONDS * speed)
     )
 
 
@@ -167,7 +167,7 @@ def _copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenari
     The time limit is raised if it is too short for one pass through them.
     """
     script = FaultScript(get_script(scenario).symptom, list(steps))
-    seconds = max(scenario.time_limit, math.ceil(compute_round_seconds(steps) + 1))
+    seconds = max(scenario.time_limit, math.ceil(sum_step_delay_seconds(steps) + 1))
     return replace(scenario, script=script, time_limit=float(seconds))
 
 
@@ -352,7 +352,7 @@ def _iter_variants_with_kill_at_syscall(best: Scenario) -> Iterator[Scenario]:
             KILL.stop_operation_name,
         ):
             continue
-        seconds = round_seconds(compute_round_seconds(steps[start + 1 : stop + 1]))
+        seconds = round_seconds(sum_step_delay_seconds(steps[start + 1 : stop + 1]))
         for call in ("write", "sync"):
             fault = {
                 "call": call,
@@ -370,7 +370,7 @@ def _iter_variants_with_kill_at_syscall(best: Scenario) -> Iterator[Scenario]:
             yield _copy_with_steps(best, precise)
 
 
-def _iter_variants_with_longer_trial_or_rest(best: Scenario) -> Iterator[Scenario]:
+def _iter_variants_with_more_time(best: Scenario) -> Iterator[Scenario]:
     """Yield up to two variants of the script `best` that give the cluster more time.
 
     One has a longer time limit. The other has a longer pause between two passes through the steps, in which

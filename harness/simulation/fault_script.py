@@ -41,7 +41,7 @@ class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     jitter: Seconds = 0.0
     """The longest random addition to `delay`."""
 
-    def list_set_fields(self) -> dict[str, Any]:
+    def get_non_default_fields(self) -> dict[str, Any]:
         """Return the fields that differ from their defaults."""
         fields = ((field, getattr(self, field.name)) for field in msgspec.structs.fields(self))
         return {field.name: value for field, value in fields if value != field.default}
@@ -111,7 +111,7 @@ def rename_nodes(value: Any, names: Mapping[str, str]) -> Any:
     return [rename_nodes(item, names) for item in value] if isinstance(value, list | tuple) else value
 
 
-def find_invalid_roles(step: ScriptStep, nodes: Collection[str]) -> Iterator[str]:
+def find_step_field_errors(step: ScriptStep, nodes: Collection[str]) -> Iterator[str]:
     """Yield an error message for each invalid field, or invalid combination of fields, of a script's step.
 
     Examples are a `leader` that is not in `nodes`, an unknown `moment`, and a `delay` without a `moment`.

@@ -43,7 +43,7 @@ from splitbrain.harness.run.checking import (
 )
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep, find_invalid_roles
+from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep, find_step_field_errors
 from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
@@ -352,7 +352,7 @@ def _find_invalid_script(scenario: Scenario, script: FaultScript, nodes: Sequenc
         yield "script: its steps repeat, so one of them must have an `after` of more than 0"
     for number, step in enumerate(script.steps, 1):
         yield from _find_invalid_fault(f"step {number}", step.f, step.value, nodes)
-        yield from (f"step {number}, {step.f}: {why}" for why in find_invalid_roles(step, nodes))
+        yield from (f"step {number}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
 
 
 def encode(scenario: Scenario) -> bytes:
@@ -373,7 +373,9 @@ def encode(scenario: Scenario) -> bytes:
 
 def _encode_script(script: FaultScript) -> str:
     head = {name: value for name, value in msgspec.structs.asdict(script).items() if name != "steps"}
-    steps = ",".join(f"\n    {msgspec.json.encode(step.list_set_fields()).decode()}" for step in script.steps)
+    steps = ",".join(
+        f"\n    {msgspec.json.encode(step.get_non_default_fields()).decode()}" for step in script.steps
+    )
     return f'{msgspec.json.encode(head).decode()[:-1]},"steps":[{steps}\n  ]}}'
 
 

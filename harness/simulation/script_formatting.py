@@ -89,7 +89,7 @@ def format_script_as_pytest_test(scenario: Scenario) -> str:
     )
     steps = "".join(
         f"                ScriptStep({', '.join(f'{name}={item!r}' for name, item in step.items())}),\n"
-        for step in (one.list_set_fields() for one in script.steps)
+        for step in (one.get_non_default_fields() for one in script.steps)
     )
     return (
         "from pathlib import Path\n\n"

@@ -102,7 +102,7 @@ class CandidateScript:
         return msgspec.structs.replace(self.scenario, script=script)
 
 
-def compute_cost(scenario: Scenario) -> float:
+def compute_script_size_penalty(scenario: Scenario) -> float:
     """Return the penalty for a script's size, which the search subtracts from the script's score.
 
     The penalty grows with the faults, the nodes, the time limit and the request rate. Like the score, it is
@@ -131,7 +131,8 @@ class ScriptSearch:
         self.trials: list[TrialResult] = []
         self._candidates: dict[bytes, CandidateScript] = {}
         self._first = {
-            self._find_candidate(one): place / 2 for place, one in enumerate(filter(is_possible, first))
+            self._get_or_create_candidate(one): place / 2
+            for place, one in enumerate(filter(is_possible, first))
         }
         self._queue = self._first
         """The first candidates and the variants of the best script, with their initial ranks."""
@@ -144,7 +145,7 @@ class ScriptSearch:
     def estimate_trial_seconds(self, scenario: Scenario) -> float:
         return scenario.real_seconds + self._overhead
 
-    def is_reliable(self) -> bool:
+    def is_best_script_reliable(self) -> bool:
         """Return whether a replay of the best script is at least 90% likely to reproduce the failure."""
         return self.best is not None and self._estimate_failures_per_replay(self.best) >= math.log(10)
 
@@ -167,7 +168,7 @@ class ScriptSearch:
 
     def record_trial(self, trial: TrialResult) -> None:
         """Count a trial of a script that `choose_next_script` returned. Raises TrialsCannotRun."""
-        candidate = self._find_candidate(trial.scenario)
+        candidate = self._get_or_create_candidate(trial.scenario)
         candidate.running -= 1
         candidate.runs += 1
         candidate.failures += trial.has_symptom
@@ -191,12 +192,14 @@ class ScriptSearch:
                         continue
                     is_smaller = len(get_script(one).faults) < count
                     rank = place / 2 + _LONG_SCRIPT_RANK * (len(get_script(one).faults) > FAULTS_MAX)
-                    self._queue[self._find_candidate(one, "" if is_smaller else way)] = rank
+                    self._queue[self._get_or_create_candidate(one, "" if is_smaller else way)] = rank
 
-    def _find_candidate(self, scenario: Scenario, way: str = "") -> CandidateScript:
-        family = way or " ".join(step.f for step in get_script(scenario).faults)
+    def _get_or_create_candidate(self, scenario: Scenario, variant_kind: str = "") -> CandidateScript:
+        family = variant_kind or " ".join(step.f for step in get_script(scenario).faults)
         key = msgspec.json.encode(scenario)
-        return self._candidates.setdefault(key, CandidateScript(scenario, compute_cost(scenario), family))
+        return self._candidates.setdefault(
+            key, CandidateScript(scenario, compute_script_size_penalty(scenario), family)
+        )
 
     def _list_undecided_candidates(self) -> list[CandidateScript]:
         """Return the candidates that need more trials before they can be rejected, the most promising first.
@@ -205,10 +208,10 @@ class ScriptSearch:
         """
         failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
         rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
-        needed = {one: p for one in rivals if (p := self._compute_needed_probability(one)) is not None}
+        needed = {one: p for one in rivals if (p := self._compute_failure_rate_to_beat_best(one)) is not None}
         while True:
-            undecided = [one for one, p in needed.items() if self._is_undecided(one, p)]
-            if undecided or not needed or (self.is_reliable() and self._turn >= 2):
+            undecided = [one for one, p in needed.items() if self._needs_more_trials(one, p)]
+            if undecided or not needed or (self.is_best_script_reliable() and self._turn >= 2):
                 break
             self._turn += 1
 
@@ -220,7 +223,7 @@ class ScriptSearch:
 
         return sorted((one for one in undecided if one.running < 3), key=compute_sort_key)
 
-    def _is_undecided(self, candidate: CandidateScript, needed: float) -> bool:
+    def _needs_more_trials(self, candidate: CandidateScript, needed: float) -> bool:
         """Return whether the candidate needs more trials in this turn before it can be rejected.
 
         `needed` is the failure probability with which it would become the best script. A sequential
@@ -231,7 +234,7 @@ class ScriptSearch:
         log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
         return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
 
-    def _compute_needed_probability(self, candidate: CandidateScript) -> float | None:
+    def _compute_failure_rate_to_beat_best(self, candidate: CandidateScript) -> float | None:
         """Return the failure probability per trial that the candidate needs to beat the best script.
 
         Return None if that is out of reach.
@@ -269,7 +272,7 @@ def run_search(
     """
     deadline, running = runner.now() + budget_seconds, 0
     while (left := deadline - runner.now()) > 0:
-        is_late = search.is_reliable() and left < _MEASURING_SHARE * budget_seconds
+        is_late = search.is_best_script_reliable() and left < _MEASURING_SHARE * budget_seconds
         while running < runner.slots and len(search.trials) + running != trials_max:
             if (scenario := search.choose_next_script(left, only_best=is_late)) is None:
                 break

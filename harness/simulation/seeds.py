@@ -143,11 +143,11 @@ def _make_crash_result(workload: str, seed: int, failure: str, summary: str, sec
     return SeedResult(workload, seed, "unknown", failure, summary, None, 0, {}, 0.0, seconds)
 
 
-def count_faults(played: SimulatedRun) -> dict[str, int]:
+def count_faults(run: SimulatedRun) -> dict[str, int]:
     """Count, by type, the run's faults that took effect, including the simulator's packet and disk faults."""
-    faults = [fault for fault in played.scenario.faults if is_fault_start(fault.f)]
+    faults = [fault for fault in run.scenario.faults if is_fault_start(fault.f)]
     counts = Counter(fault.kind for fault in faults if hits(fault.value))
-    counts.update(departed.kind for departed in played.scenario.departures)
-    counts.update({"core": bool(played.scenario.left_out)})
-    counts.update({"trap sprung": played.traps_sprung})
+    counts.update(departed.kind for departed in run.scenario.departures)
+    counts.update({"core": bool(run.scenario.left_out)})
+    counts.update({"trap sprung": run.traps_sprung})
     return {what: count for what, count in counts.items() if count}

@@ -105,7 +105,7 @@ class Shrinker:
             return None
         return played if played.failure_key == self.played.failure_key else None
 
-    def try_replacing_fields(self, **fields: Any) -> bool:
+    def try_scenario_changes(self, **fields: Any) -> bool:
         """Run a copy of the best scenario so far, with the field values given as keyword arguments.
 
         If the copy fails for the same reason, store it as `self.best` and return True.
@@ -124,10 +124,10 @@ class Shrinker:
             for entropy in self.entropies
         )
 
-    def try_replacing_fields_with_reseeding(self, **fields: Any) -> bool:
+    def try_scenario_changes_with_reseeding(self, **fields: Any) -> bool:
         """Run a copy of the best scenario so far, with the field values given as keyword arguments.
 
-        Return whether it still fails. Unlike `try_replacing_fields`, this also retries with other random
+        Return whether it still fails. Unlike `try_scenario_changes`, this also retries with other random
         seeds.
         """
         return self.try_candidate_with_reseeding(msgspec.structs.replace(self.best, **fields))
@@ -203,7 +203,7 @@ def _drop_steps_after_evidence(state: Shrinker) -> None:
     if played.evidence is not None and played.evidence.operations:
         last_ns = played.history.ops[max(played.evidence.operations)].time
     end = last_ns / 1e9
-    state.try_replacing_fields(
+    state.try_scenario_changes(
         operations=[one for one in state.best.operations if one.at <= end],
         faults=[one for one in state.best.faults if one.at <= end],
         lookups=[one for one in state.best.lookups if one.at <= end],
@@ -214,7 +214,7 @@ def _drop_steps_after_evidence(state: Shrinker) -> None:
 def _drop_keys_outside_evidence(state: Shrinker) -> None:
     evidence = state.played.evidence
     if evidence is not None and evidence.key is not None:
-        state.try_replacing_fields(
+        state.try_scenario_changes(
             operations=[one for one in state.best.operations if one.key in (evidence.key, None)]
         )
 
@@ -270,7 +270,7 @@ def _keep_operations_near_evidence(state: Shrinker) -> None:
     end = max(times) + MARGIN_SECONDS
     for start in (min(times) - MARGIN_SECONDS, 0.0):
         operations = [one for one in scenario.operations if start <= one.at <= end]
-        if len(operations) < len(scenario.operations) and state.try_replacing_fields(
+        if len(operations) < len(scenario.operations) and state.try_scenario_changes(
             operations=operations,
             faults=[one for one in scenario.faults if one.at <= end],
             time_limit=min(scenario.time_limit, round(end + STEP_SECONDS, 1)),
@@ -306,9 +306,9 @@ def _clamp_gaps_between_steps(scenario: Scenario, shortest: float, longest: floa
 
 
 def _drop_final_phases(state: Shrinker) -> None:
-    state.try_replacing_fields(healed=0.0, rejoined=0.0)
-    state.try_replacing_fields(final=False)
-    state.try_replacing_fields(left_out=[])
+    state.try_scenario_changes(healed=0.0, rejoined=0.0)
+    state.try_scenario_changes(final=False)
+    state.try_scenario_changes(left_out=[])
 
 
 def _drop_packet_and_disk_faults(state: Shrinker) -> None:
@@ -319,28 +319,28 @@ def _drop_packet_and_disk_faults(state: Shrinker) -> None:
     for place in dict.fromkeys(one.place for one in state.best.departures):
         kept = [one for one in state.best.departures if one.place != place]
         if len(kept) < len(state.best.departures):
-            state.try_replacing_fields(departures=kept)
+            state.try_scenario_changes(departures=kept)
     _shrink_list_field(
-        state, "departures", state.try_replacing_fields, size_min=len(state.best.departures) // PARTS_MAX
+        state, "departures", state.try_scenario_changes, size_min=len(state.best.departures) // PARTS_MAX
     )
 
 
 def _drop_leader_lookups(state: Shrinker) -> None:
     _shrink_list_field(
-        state, "lookups", state.try_replacing_fields_with_reseeding, size_min=len(state.best.lookups) // 8
+        state, "lookups", state.try_scenario_changes_with_reseeding, size_min=len(state.best.lookups) // 8
     )
 
 
 def _drop_faults(state: Shrinker) -> None:
-    _shrink_list_field(state, "faults", state.try_replacing_fields_with_reseeding)
+    _shrink_list_field(state, "faults", state.try_scenario_changes_with_reseeding)
 
 
 def _drop_operations(state: Shrinker) -> None:
     for key in dict.fromkeys(one.key for one in state.best.operations):
         kept = [one for one in state.best.operations if one.key == key]
         if len(kept) < len(state.best.operations):
-            state.try_replacing_fields_with_reseeding(operations=kept)
-    _shrink_list_field(state, "operations", state.try_replacing_fields_with_reseeding)
+            state.try_scenario_changes_with_reseeding(operations=kept)
+    _shrink_list_field(state, "operations", state.try_scenario_changes_with_reseeding)
 
 
 def _shrink_list_field(
@@ -390,7 +390,7 @@ def _reduce_clock_skew(state: Shrinker, position: int, node: str) -> None:
         clocks = others if len(right) == 2 and others else {**value["clocks"], node: clock}
         if clocks != value["clocks"]:
             faults[position] = Fault(at, f, {**value, "clocks": clocks})
-            if state.try_replacing_fields(faults=faults) and node not in clocks:
+            if state.try_scenario_changes(faults=faults) and node not in clocks:
                 return
 
 
@@ -404,7 +404,7 @@ def _drop_fault_targets(state: Shrinker, position: int, name: str) -> None:
         value = {**fault.value, name: [*items[:at], *items[at + 1 :]]}
         faults = list(state.best.faults)
         faults[position] = Fault(fault.at, fault.f, value)
-        if not state.try_replacing_fields(faults=faults):
+        if not state.try_scenario_changes(faults=faults):
             at += 1
 
 
@@ -515,7 +515,7 @@ def _drop_clients(state: Shrinker) -> None:
             threads[one.thread] = _find_unassigned_thread(
                 threads, one.thread % scenario.nodes, scenario.nodes
             )
-    state.try_replacing_fields(
+    state.try_scenario_changes(
         concurrency=max(threads.values(), default=0) + 1,
         operations=[
             msgspec.structs.replace(one, thread=threads[one.thread]) for one in scenario.operations
@@ -531,20 +531,20 @@ def _merge_clients(state: Shrinker) -> None:
         for thread in range(state.best.operations[position].thread):
             operations = list(state.best.operations)
             operations[position] = msgspec.structs.replace(operations[position], thread=thread)
-            if state.try_replacing_fields(operations=operations):
+            if state.try_scenario_changes(operations=operations):
                 break
 
 
 def _start_all_operations_at_time_zero(state: Shrinker) -> None:
     """Try starting all operations at time 0, without faults. A simple race condition needs nothing else."""
     operations = [msgspec.structs.replace(one, at=0.0) for one in state.best.operations]
-    state.try_replacing_fields(operations=operations, faults=[], departures=[])
+    state.try_scenario_changes(operations=operations, faults=[], departures=[])
 
 
 def _shift_times_to_zero(state: Shrinker) -> None:
     """Shift all times so that the first step happens at 0."""
     first = min(map(_get_step_time, (*state.best.operations, *state.best.faults)), default=0.0)
-    state.try_replacing_fields(
+    state.try_scenario_changes(
         operations=[_shift_step_time(one, -first) for one in state.best.operations],
         faults=[_shift_step_time(one, -first) for one in state.best.faults],
         lookups=[_shift_step_time(one, -first) for one in state.best.lookups if one.at >= first],
@@ -554,7 +554,7 @@ def _shift_times_to_zero(state: Shrinker) -> None:
 def _round_times(state: Shrinker) -> None:
     """Round the scenario's times to the fewest digits that still reproduce the failure."""
     for digits in (1, 2, 3):
-        state.try_replacing_fields(
+        state.try_scenario_changes(
             operations=[_round_step_time(one, digits) for one in state.best.operations],
             faults=[_round_step_time(one, digits) for one in state.best.faults],
         )
@@ -564,7 +564,7 @@ def _round_times(state: Shrinker) -> None:
                 if items[position] == _round_step_time(items[position], digits - 1):
                     continue
                 items[position] = _round_step_time(items[position], digits)
-                state.try_replacing_fields(**{name: sorted(items, key=_get_step_time)})
+                state.try_scenario_changes(**{name: sorted(items, key=_get_step_time)})
 
 
 def _get_step_time(item: Any) -> float:
@@ -586,7 +586,7 @@ def _lower_time_limit(state: Shrinker) -> None:
     """Lower the time limit to shortly after the last step."""
     last = max(map(_get_step_time, (*state.best.operations, *state.best.faults)), default=0.0)
     for time_limit in (round(last + 0.1, 1), round(last + 1.0), round(last + 2.0)):
-        if time_limit < state.best.time_limit and state.try_replacing_fields(time_limit=float(time_limit)):
+        if time_limit < state.best.time_limit and state.try_scenario_changes(time_limit=float(time_limit)):
             return
 
 

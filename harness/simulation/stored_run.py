@@ -18,14 +18,14 @@ from splitbrain.harness.simulation.sweep import SeedResultWithHistory
 from splitbrain.harness.store import ProblemRecord, TestRecord
 
 
-def store_run(directory: Path, record: TestRecord, swept: SeedResultWithHistory) -> None:
+def store_run(directory: Path, record: TestRecord, seed_result: SeedResultWithHistory) -> None:
     """Write the run's record, history, scenario, verdicts and report into `directory`.
 
     If the simulator raised an exception, the history is empty. Raises StoreError.
     """
-    test, played = build_test(record), swept.played
+    test, played = build_test(record), seed_result.played
     if played is None:
-        history, problems = History([]), [ProblemRecord(kind="harness", message=swept.result.summary)]
+        history, problems = History([]), [ProblemRecord(kind="harness", message=seed_result.result.summary)]
     else:
         history, problems = played.history, played.results.problems
     with store.hold_run_lock(directory):

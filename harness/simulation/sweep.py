@@ -158,9 +158,9 @@ def _set_event_on_ctrl_c() -> Iterator[Event]:
         yield pressed
         return
 
-    def on_sigint(number: int, frame: FrameType | None) -> None:
+    def on_sigint(signal_number: int, frame: FrameType | None) -> None:
         pressed.set()
-        signal.default_int_handler(number, frame)
+        signal.default_int_handler(signal_number, frame)
 
     signal.signal(signal.SIGINT, on_sigint)
     try:

@@ -37,11 +37,13 @@ class _FormatHeader(msgspec.Struct):
     trace_format: int = 1
 
 
-def reject_newer_format(place: object, data: bytes, known: int) -> None:
-    """Raise NewerFormat if the `format` field of the JSON in `data` is greater than `known`. Malformed JSON
-    is ignored."""
-    if (found := _parse_header(data).format) > known:
-        raise NewerFormat(place, found, known)
+def reject_newer_format(place: object, data: bytes, newest_supported: int) -> None:
+    """Raise NewerFormat if the `format` field of the JSON in `data` is greater than `newest_supported`.
+
+    Malformed JSON is ignored.
+    """
+    if (found := _parse_header(data).format) > newest_supported:
+        raise NewerFormat(place, found, newest_supported)
 
 
 def check_file_format(path: Path, data: bytes) -> None:

@@ -108,7 +108,7 @@ def record_outcome(
                 results.outcome,
                 [
                     totals,
-                    *_format_speed(directory),
+                    *_format_speed_factor_lines(directory),
                     *allowed,
                     *_format_warnings(results),
                     *_format_fault_lines(results),
@@ -182,7 +182,7 @@ def _read_promise_text(directory: Path) -> str | None:
     return None
 
 
-def _format_speed(directory: Path) -> list[str]:
+def _format_speed_factor_lines(directory: Path) -> list[str]:
     """Return a list with one line that states the run's `--speed`, or [] if it ran at normal speed."""
     from splitbrain.harness import store
 

@@ -53,17 +53,17 @@ class TrustRequired(Exception):
         super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
 
 
-def list_trust_flag_if_required(check: Callable[[], object]) -> list[str]:
+def list_trust_flag_if_required(run_trust_checks: Callable[[], object]) -> list[str]:
     """Return `["--trust"]` if a command needs that flag to open a file, and otherwise `[]`.
 
-    `check` is a function that runs the trust checks on the file, and raises if they fail. The checks ignore
+    `run_trust_checks` checks the file, and raises if it needs trust. The checks ignore
     what this process has already imported, because the command will run in a new process.
 
     Use this only to suggest a command for a file that the user has just made.
     """
     try:
-        with modules.ignore_current_import_state():
-            check()
+        with modules.check_trust_as_in_new_process():
+            run_trust_checks()
     except (TrustRequired, registry.UnknownName):
         return ["--trust"]
     return []

@@ -68,7 +68,7 @@ def locate_module(name: str) -> ModuleLocation | None:
 
 
 @contextmanager
-def ignore_current_import_state() -> Iterator[None]:
+def check_trust_as_in_new_process() -> Iterator[None]:
     """Within the block, make the trust checks decide as they would in a newly started process.
 
     They then ignore which modules are already imported, and which directories were added to `sys.path`.

@@ -42,8 +42,8 @@ def test_a_table_in_the_store_links_to_the_full_reports(tmp_path: Path) -> None:
 
 
 def test_a_later_run_that_shows_the_weakness_hides_no_false_alarm() -> None:
-    assert row("etcd", "allowed", "valid", "allowed").is_confirmed
-    assert not row("etcd", "allowed", "invalid", "allowed").is_confirmed
+    assert row("etcd", "allowed", "valid", "allowed").is_expected_result_confirmed
+    assert not row("etcd", "allowed", "invalid", "allowed").is_expected_result_confirmed
 
 
 def test_a_survey_of_nothing_is_no_success(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

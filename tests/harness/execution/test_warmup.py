@@ -64,12 +64,12 @@ def await_work(cache: Path) -> None:
 @pytest.mark.nightly
 def test_what_it_has_compiled_the_next_one_need_not(tmp_path: Path) -> None:
     then = """
-while not warmup._get_compiled_marker_path("register").exists():
+while not warmup._get_warm_up_marker_path("register").exists():
     assert process._process.poll() is None
     time.sleep(0.05)
 process.close()
 print(cache.done(), cache.HEARD.kernels)
-warmup._get_compiled_marker_path("search").touch()
+warmup._get_warm_up_marker_path("search").touch()
 print(CheckerWarmUpProcess(["register"])._process)
 """
     _, done, here, begun = ended(begin(tmp_path, then)).split()

@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.index.hunt import describe_left_out, summarize
+from splitbrain.harness.index.hunt import format_names_grouped_by_reason, summarize
 from splitbrain.harness.night.work import EntryJob, EntryRunner
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import RunRecord, TrialRecord
@@ -58,7 +58,7 @@ class Scripted(EntryRunner):
         self.run()
         return self._news.pop()
 
-    def acknowledge(self):
+    def confirm_update_saved(self):
         pass
 
     def interrupt(self):
@@ -113,7 +113,7 @@ def test_a_frequent_symptom_hides_no_other(script, tmp_path, capsys):
 def test_what_is_left_out_is_announced_first_and_grouped_by_reason(capsys):
     main([*HUNT, "--trials=1"])
     assert re.match(r"No trial can have .*power", capsys.readouterr().out.splitlines()[1])
-    assert describe_left_out({"a": "x", "b": "y", "c": "x"}) == ["a, c (x)", "b (y)"]
+    assert format_names_grouped_by_reason({"a": "x", "b": "y", "c": "x"}) == ["a, c (x)", "b (y)"]
 
 
 def test_a_fault_that_never_took_effect_is_listed(capsys):

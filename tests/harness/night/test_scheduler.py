@@ -36,7 +36,7 @@ class Done:
         entry.state, entry.runs = "done", [RunRecord(outcome=entry.outcome)]
         return entry
 
-    def acknowledge(self) -> None:
+    def confirm_update_saved(self) -> None:
         pass
 
     def interrupt(self) -> None:

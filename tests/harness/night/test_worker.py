@@ -48,10 +48,10 @@ def test_a_worker_of_a_background_job_can_be_interrupted(tmp_path):
         signal.signal(signal.SIGINT, handler)
     assert worker.receive_update().runs
     worker.interrupt()
-    worker.acknowledge()
+    worker.confirm_update_saved()
     while (update := worker.receive_update()) is not None:
         entry = update
-        worker.acknowledge()
+        worker.confirm_update_saved()
     worker.wait_for_exit()
     assert entry.state == "interrupted"
 

@@ -61,7 +61,7 @@ class Slow:
         told = RunRecord(folder="set-none/1", outcome="invalid")
         return msgspec.structs.replace(self._entry, state="done", outcome="invalid", runs=[told])
 
-    def acknowledge(self) -> None:
+    def confirm_update_saved(self) -> None:
         self._seen()
 
     def wait_for_exit(self) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.report import logs
-from splitbrain.harness.report.log_times import ClockPeriod
+from splitbrain.harness.report.log_times import ClockSkewPeriod
 
 BEGAN = datetime.fromisoformat("2026-11-24T10:00:00+01:00")
 
@@ -132,18 +132,20 @@ def write_log(path: Path, stamps: Iterable[float]) -> Path:
 @pytest.mark.parametrize(
     ("skew", "stamps"),
     [
-        (ClockPeriod(10, 20, offset=3600), [9, 3611, 3619, 21]),
-        (ClockPeriod(10, 20, offset=-3), [9, 8, 16, 21]),
-        (ClockPeriod(10, 20, drift=-0.5), [9, 10.5, 14.5, 21]),
+        (ClockSkewPeriod(10, 20, offset=3600), [9, 3611, 3619, 21]),
+        (ClockSkewPeriod(10, 20, offset=-3), [9, 8, 16, 21]),
+        (ClockSkewPeriod(10, 20, drift=-0.5), [9, 10.5, 14.5, 21]),
     ],
 )
-def test_the_skew_of_a_clock_fault_is_undone(tmp_path: Path, skew: ClockPeriod, stamps: list[float]) -> None:
+def test_the_skew_of_a_clock_fault_is_undone(
+    tmp_path: Path, skew: ClockSkewPeriod, stamps: list[float]
+) -> None:
     assert logs.read(write_log(tmp_path / "log", stamps), "n1", 1, BEGAN, 60, [skew]).times == [9, 11, 19, 21]
 
 
 def test_a_timestamp_that_a_skewed_clock_showed_twice_is_uncertain(tmp_path: Path) -> None:
     path = write_log(tmp_path / "log", [5, 22, 30])
-    assert logs.read(path, "n1", 1, BEGAN, 60, [ClockPeriod(10, 20, offset=3)]).uncertain == [1]
+    assert logs.read(path, "n1", 1, BEGAN, 60, [ClockSkewPeriod(10, 20, offset=3)]).uncertain == [1]
 
 
 @pytest.mark.parametrize("focus", [0.0, 3.0, 31.0, 59.9])

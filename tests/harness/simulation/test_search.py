@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.simulation.candidates import compute_round_seconds, get_script, list_first_candidates
+from splitbrain.harness.simulation.candidates import get_script, list_first_candidates, sum_step_delay_seconds
 from splitbrain.harness.simulation.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.simulation.search import (
@@ -73,7 +73,7 @@ AFTER_THE_KILL = (13.5, 14.5)
 
 
 def in_any_round(scenario: Scenario, chance: float) -> float:
-    rounds = scenario.time_limit / compute_round_seconds(get_script(scenario).steps) if chance else 0
+    rounds = scenario.time_limit / sum_step_delay_seconds(get_script(scenario).steps) if chance else 0
     return 1 - (1 - chance) ** math.floor(rounds)
 
 
@@ -125,7 +125,7 @@ def test_a_rare_failure_mostly_becomes_a_short_script_that_fails_in_nine_of_ten_
 
 def test_a_certain_failure_loses_its_nodes_and_time_and_ends_the_search_early() -> None:
     search, runner = shrink(lambda one: float("kill" in one.nemesis and one.nodes >= 3), 0)
-    assert search.best is not None and search.is_reliable()
+    assert search.best is not None and search.is_best_script_reliable()
     assert (search.best.scenario.describe_size(), search.best.scenario.time_limit) == (
         "3 nodes, 1 fault",
         3.0,
