@@ -111,6 +111,8 @@ def test_whoever_shrinks_a_famous_bug_gets_the_same_few_steps(name: str) -> None
     for seed in range(mutant.seeds):
         run = run_seed(mutant.plan(), mutant.workload, seed)
         if run.scenario is not None and (run.failure or "").startswith(mutant.finds):
-            assert encode(shrink(run.scenario)) == encode(kept(name))
+            # The kept files may have an older format version.
+            expected = msgspec.structs.replace(kept(name), version=run.scenario.version)
+            assert encode(shrink(run.scenario)) == encode(expected)
             return
     pytest.fail("not found")
