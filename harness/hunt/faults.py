@@ -72,9 +72,18 @@ class TrialFaults:
 
 
 def draw_faults(
-    space: TrialSpace, given: Options, nodes: int | None, experience: TrialStatistics, random: Random
+    space: TrialSpace,
+    given: Options,
+    nodes: int | None,
+    experience: TrialStatistics,
+    random: Random,
+    style_quantile: float | None = None,
 ) -> TrialFaults:
-    """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
+    """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept.
+
+    `style_quantile`, from 0 to below 1, selects the style from the weighted list of all styles. The style is
+    random if it is None, or if the selected one is impossible.
+    """
     has_peers = (nodes or get_option_value(given, "nodes")) != 1
     draw = _FaultSampler(space, nodes, has_peers, experience, random)
     nemesis, moment = get_option_value(given, "nemesis"), get_option_value(given, "moment")
@@ -85,7 +94,7 @@ def draw_faults(
     styles: dict[Callable[[], TrialFaults | None], int] = {
         draw.draw_independent_faults: 10,
         draw.draw_back_to_back_faults: 8,
-        draw.draw_flapping_faults: 5,
+        draw.draw_flapping_faults: 8,
         draw.draw_fault_after_operator_action: 7,
         draw.draw_whole_cluster_kills: 2,
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
@@ -99,6 +108,9 @@ def draw_faults(
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
     }
+    if faults is None and style_quantile is not None:
+        tickets = [style for style, weight in styles.items() for _ in range(weight)]
+        faults = tickets[int(style_quantile * len(tickets))]()
     while faults is None:
         faults = random.choices([*styles], [*styles.values()])[0]()
     upgrade = [UPGRADE.name] * (UPGRADE.name in space.kinds[nodes])

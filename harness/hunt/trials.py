@@ -11,6 +11,7 @@ Rules
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
 6. A trial that could break no promise is drawn again, unless the user's options leave no other.
 7. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
+8. The styles of faults follow a low-discrepancy sequence, so that even a short hunt gives each its share.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
 _LOSS_DETECTORS = frozenset({"append", "ids", "kafka", "queue", "set", "stream"})
 """The workloads that never overwrite an acknowledged write, so that the loss of a single one shows."""
+_STYLE_STEP = (5**0.5 - 1) / 2
+"""The multiples of the golden ratio, modulo 1, spread evenly however many there are."""
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
@@ -69,19 +72,28 @@ def draw_trials(space: TrialSpace, record: NightRecord) -> Iterator[EntryRecord]
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
         number, experience = len(record.entries), TrialStatistics(record.entries[-_EXPERIENCE_TRIALS:])
-        yield draw_trial(space, seed, "none" if number == 0 else "all" if number == 1 else "some", experience)
+        settings: Settings = "none" if number == 0 else "all" if number == 1 else "some"
+        style_quantile = (Random(f"{hunt.seed}/styles").random() + hunt.drawn * _STYLE_STEP) % 1
+        yield draw_trial(space, seed, settings, experience, style_quantile)
 
 
 def draw_trial(
-    space: TrialSpace, seed: int, settings: Settings = "some", experience: TrialStatistics | None = None
+    space: TrialSpace,
+    seed: int,
+    settings: Settings = "some",
+    experience: TrialStatistics | None = None,
+    style_quantile: float | None = None,
 ) -> EntryRecord:
-    """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run."""
+    """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run.
+
+    `style_quantile` selects the style of faults that is tried first (`draw_faults`).
+    """
     random, given = Random(f"{seed}/hunt"), parse_options(space.fixed, "hunt")
     experience = experience or TrialStatistics()
     unpromised: list[EntryRecord] = []
-    for _ in range(_ATTEMPTS):
+    for attempt in range(_ATTEMPTS):
         nodes = random.choice(space.nodes)
-        faults = draw_faults(space, given, nodes, experience, random)
+        faults = draw_faults(space, given, nodes, experience, random, None if attempt else style_quantile)
         # A trial without faults can find only races, so it always has a high load.
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:

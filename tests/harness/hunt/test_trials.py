@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.faults import draw_faults
 from splitbrain.harness.hunt.obstacles import IN_A_ROW_MAX, HuntAborted, StartFailureDetector
+from splitbrain.harness.hunt.session import create_hunt_record
 from splitbrain.harness.hunt.space import build_trial_space
-from splitbrain.harness.hunt.trials import draw_trial
+from splitbrain.harness.hunt.trials import draw_trial, draw_trials
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import get_option_value, parse_options, resolve, validate
 from splitbrain.harness.store.night import RunRecord, TrialRecord
@@ -130,9 +131,16 @@ def judged(trial, *symptoms, events=()):
     return replace(trial, runs=[RunRecord(outcome="invalid" if symptoms else "valid", trial=record)])
 
 
+def draw_hunt(space, seed, count):
+    record = create_hunt_record(space, 60.0, seed, trials_max=count)
+    for entry in draw_trials(space, record):
+        record.entries.append(entry)
+    return record.entries
+
+
 def test_a_hundred_trials_have_every_shape_of_fault():
     space = build_trial_space([*SIMULATED, "--workload=set"])
-    drawn = [draw_trial(space, seed) for seed in range(100)]
+    drawn = draw_hunt(space, 0, 100)
     targets = {name.partition(":")[2] for trial in drawn for name in trial.nemesis.split(",")}
     assert {"rolling", "relapse", "successive", "leader", "all", "replace", "hand-over"} <= targets
     options = [parse_options(trial.options) for trial in drawn if trial.nemesis != "none"]
@@ -149,6 +157,14 @@ def test_only_faults_that_need_no_recovery_follow_each_other_at_once():
     kinds = {name.partition(":")[0] for faults in dense for name in faults.names}
     assert {"partition", "pause", "network"} <= kinds
     assert not kinds & {"kill", "power", "membership", "crash-point"}
+
+
+def test_every_short_hunt_gives_a_style_its_share():
+    """Independent draws would often leave 20 trials with fewer than two faults at an operator's action."""
+    space = build_trial_space([*SIMULATED, "--workload=set", "--nodes=3"])
+    for seed in range(8):
+        moments = [moment_of(trial) for trial in draw_hunt(space, seed, 20)]
+        assert sum(moment.startswith(("action", "log")) for moment in moments) >= 2
 
 
 def test_trials_that_do_not_start_at_a_drawn_speed_do_not_stop_the_hunt():
