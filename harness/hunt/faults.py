@@ -156,9 +156,9 @@ class _FaultSampler:
         """Draw several fault types that come and go faster than the system reacts. They catch requests,
         retransmissions and maintenance halfway, many times in one trial."""
         possible = [name for name in self._kinds if not _needs_restart(get_fault_kind(name))]
-        kinds = self._draw_fault_kinds(possible, self._random.randint(2, 3))
+        kinds = self._draw_fault_kinds(possible, 3)
         names = [*map(self._add_random_target, kinds), *self._draw_maintenance_operations()]
-        return self.draw_timing_for_faults(names, _BRIEF) if kinds else None
+        return self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[:3]) if kinds else None
 
     def draw_back_to_back_faults(self) -> TrialFaults | None:
         """Draw faults that follow each other closely (`nemesis.sequences`)."""
