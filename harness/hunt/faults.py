@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from splitbrain.harness.faults.kinds import (
+    CLOCK,
     DISK,
     MAINTENANCE,
     MEMBERSHIP,
@@ -94,7 +95,7 @@ def draw_faults(
     styles: dict[Callable[[], TrialFaults | None], int] = {
         draw.draw_independent_faults: 10,
         draw.draw_back_to_back_faults: 8,
-        draw.draw_flapping_faults: 8,
+        draw.draw_flapping_faults: 6,
         draw.draw_fault_after_operator_action: 7,
         draw.draw_whole_cluster_kills: 2,
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
@@ -157,7 +158,10 @@ class _FaultSampler:
         retransmissions and maintenance halfway, many times in one trial."""
         possible = [name for name in self._kinds if not _needs_restart(get_fault_kind(name))]
         kinds = self._draw_fault_kinds(possible, 3)
-        names = [*map(self._add_random_target, kinds), *self._draw_maintenance_operations()]
+        # The nemesis does one thing at a time. Looking for a leader, or waiting for maintenance on a paused
+        # node, would hold up all other faults for seconds.
+        names = [kind if kind == CLOCK.name or not self._has_peers else f"{kind}:one" for kind in kinds]
+        names += [] if PAUSE.name in kinds else self._draw_maintenance_operations()
         return self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[:3]) if kinds else None
 
     def draw_back_to_back_faults(self) -> TrialFaults | None:
