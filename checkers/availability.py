@@ -31,9 +31,26 @@ from splitbrain.harness.verdict import Evidence, Verdict
 _Pair = tuple[Op, Op | None]
 
 _CONDITIONAL = frozenset(
-    {"access", "acquire", "cas", "create", "delete-min", "dequeue", "pop", "renew", "transfer", "txn", "use"}
+    {
+        "access",
+        "acquire",
+        "cas",
+        "create",
+        "delete-min",
+        "dequeue",
+        "poll",
+        "pop",
+        "renew",
+        "transfer",
+        "txn",
+        "use",
+    }
 )
 """The functions that also fail on a healthy node, for example because another client holds the lock."""
+_UNREACHABLE = ("no client", "nothing listens on port")
+"""Parts of the errors with which the run and its HTTP client report that they could not connect to a node."""
+_NOT_SENT = "not sent"
+"""The prefix of the error of an operation that the client itself declined (`harness.systems.clients`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,9 +166,17 @@ def _may_have_recovered_in_time(pairs: Iterable[_Pair], node: str, heal_ns: int,
             return False
         if completion.type == "ok":
             return invoke.time > deadline_ns
-        if completion.time >= deadline_ns and (completion.type == "info" or invoke.f not in _CONDITIONAL):
+        if completion.time >= deadline_ns and _is_sign_of_outage(completion):
             return False
     return False
+
+
+def _is_sign_of_outage(completion: Op) -> bool:
+    """Return whether an operation that did not succeed shows that its node was out of service."""
+    error = str(completion.error or "")
+    if completion.type == "info" or any(part in error for part in _UNREACHABLE):
+        return True
+    return completion.f not in _CONDITIONAL and not error.startswith(_NOT_SENT)
 
 
 def _find_nodes_with_checkable_recovery(

@@ -2,12 +2,14 @@
 
 from collections.abc import Callable
 
+import msgspec
 import pytest
 
 from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.history import NEMESIS, History
+from splitbrain.harness.systems.clients import NOT_SENT
 
 Recorded = Callable[..., History]
 
@@ -51,6 +53,26 @@ def test_a_late_first_success_is_a_failure_only_with_proof_from_the_deadline(
     attempt = [(*row[:3], f, *row[4:]) for row in operation(at, 1, outcome)]
     history = recorded(*KILL, *attempt, *operation(12, 2, "ok"))
     assert Availability(recovery=5).check(history).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("f", "error", "valid"),
+    [
+        ("txn", "no client: Connection refused", "invalid"),
+        ("txn", "no client within 5 s", "invalid"),
+        ("acquire", "n1: nothing listens on port 8500", "invalid"),
+        ("txn", "another transaction came in between", "unknown"),
+        ("poll", "no notification arrived", "unknown"),
+        ("delete", f"{NOT_SENT}: its clients have no `delete`", "unknown"),
+    ],
+)
+def test_the_error_of_a_failure_at_the_deadline_decides_whether_it_is_proof(
+    recorded: Recorded, f: str, error: str, valid: str
+) -> None:
+    history = recorded(*KILL, *operation(10.8, 1, "fail"), *operation(60, 2, "ok"))
+    ops = list(history.ops)
+    ops[4:6] = msgspec.structs.replace(ops[4], f=f), msgspec.structs.replace(ops[5], f=f, error=error)
+    assert Availability(recovery=5).check(History(ops)).valid == valid
 
 
 def test_a_node_that_does_not_serve_within_the_bound_has_not_come_back(recorded: Recorded) -> None:
