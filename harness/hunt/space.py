@@ -7,6 +7,7 @@ world cannot do.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from splitbrain import workloads
@@ -89,8 +90,11 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         largest, names, is_named=get_option_value(given, "workload") not in (None, "all")
     )
     promised, sentences = [*promises], [*promises.values()]
-    tests = {count: _build_test(options, promised[0]) for count, options in widest.items()}
     test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
+    tests = {}
+    for count, options in widest.items():
+        with suppress(PlanError):  # the user's faults may need more nodes, as a partition does
+            tests[count] = _build_test(options, promised[0])
     if is_local and (missing := find_missing_run_dependency(test, world)) is not None:
         raise PlanError(missing)
     settings, left_out = _select_settings_to_vary(test, declared, can_ask=is_local and not world.foreign)
@@ -105,7 +109,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         workloads=promised,
         shares={name: 1 / sentences.count(sentence) for name, sentence in promises.items()},
         kinds={count: sorted(frozenset[str]().union(*one.nemesis.asked)) for count, one in tests.items()},
-        nodes=nodes,
+        nodes=[count for count in nodes if count in tests],
         settings=settings,
         operations=system.operations if isinstance(system, Operated) else (),
         moments=declared.moments,

@@ -22,7 +22,7 @@ SMALL = [
     "--nodes=3",
     "--time-limit=4",
     "--budget=1h",
-    "--seed=1",
+    "--seed=2",
 ]
 
 

@@ -186,6 +186,16 @@ def test_a_single_node_often_loses_power_while_its_disk_is_slow():
     assert "lock" in {trial.workload for trial in drawn}
 
 
+def test_a_single_node_is_not_drawn_for_faults_that_need_links(declare):
+    store = type("Store", (Proconsul,), {"search_space": SearchSpace(nodes=(1, 3))})
+    declare()
+    sys.modules["own_store"].Store = store
+    words = [*SIMULATED, "--system=own_store:Store", "--nemesis=partition:leader"]
+    assert build_trial_space(words).nodes == [3]
+    with pytest.raises(PlanError, match="links need at least 2 nodes"):
+        build_trial_space([*words, "--nodes=1"])
+
+
 def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
     words = [*SIMULATED, "--nodes=1", "--nemesis=maintenance:reload,membership:replace"]
     assert build_entry(parse_options(words), "set", 1).state == "skipped"
