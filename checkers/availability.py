@@ -24,6 +24,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from splitbrain.checkers._common.time_bounds import is_connection_error
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault, list_cluster_conditions
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -47,8 +48,6 @@ _CONDITIONAL = frozenset(
     }
 )
 """The functions that also fail on a healthy node, for example because another client holds the lock."""
-_UNREACHABLE = ("no client", "nothing listens on port")
-"""Parts of the errors with which the run and its HTTP client report that they could not connect to a node."""
 _NOT_SENT = "not sent"
 """The prefix of the error of an operation that the client itself declined (`harness.systems.clients`)."""
 
@@ -174,7 +173,7 @@ def _may_have_recovered_in_time(pairs: Iterable[_Pair], node: str, heal_ns: int,
 def _is_sign_of_outage(completion: Op) -> bool:
     """Return whether an operation that did not succeed shows that its node was out of service."""
     error = str(completion.error or "")
-    if completion.type == "info" or any(part in error for part in _UNREACHABLE):
+    if completion.type == "info" or is_connection_error(error):
         return True
     return completion.f not in _CONDITIONAL and not error.startswith(_NOT_SENT)
 

@@ -39,7 +39,11 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import (
+    NEEDS_QUORUM,
+    build_details_if_only_late,
+    is_connection_error,
+)
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import FAIL, OK, History
@@ -285,9 +289,11 @@ class _LockHistory:
         ends = np.where(operations.complete < 0, len(time) - 1, operations.complete)[self.taken_row]
         last_ns = max(since_ns, int(time[ends].max()) if len(ends) else 0)
         late = time[operations.invoke[self.refused_row]] > last_ns + free_seconds * 1e9
-        if not late.any():
+        for row in self.refused_row[late].tolist():
+            if not is_connection_error(self.history.ops[int(operations.complete[row])].error):
+                break
+        else:
             return []
-        row = int(self.refused_row[late][0])
         seconds = (int(time[operations.invoke[row]]) - last_ns) / 1e9
         text = f"{self._describe_operation(row)}, although for {seconds:.1f} s no client had acquired it"
         return [self._build_evidence("lock is not free", text, [row])]

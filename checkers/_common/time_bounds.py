@@ -30,3 +30,8 @@ def build_details_if_only_late(
     """
     is_only_late = bool(evidence) and all(one.kind in timed_kinds for one in evidence)
     return {EXCUSED_BY: list(problems)} if is_only_late else {}
+
+
+def is_connection_error(error: object) -> bool:
+    """Return whether an operation's error says that the run or its HTTP client could not reach the node."""
+    return any(part in str(error) for part in ("no client", "nothing listens on port"))

@@ -81,6 +81,12 @@ class Coordinates:
             if limit is not None and found[q] > limit
         ]
         worst_first = sorted(judged, key=lambda one: -one.relative_error)[:EVIDENCE_MAX]
+        if beyond:
+            # A crash excuses only the evidence that follows it, and every wrong estimate moves the quantiles.
+            least = min(limit for limit in (self.median, self.p95) if limit is not None)
+            latest = max((one for one in judged if one.relative_error >= least), key=lambda one: one.end_ns)
+            if latest not in worst_first:
+                worst_first[-1] = latest
         evidence = [_build_wrong_estimate_evidence(one) for one in worst_first] if beyond else []
         error = f"{found['0.5']:.3g} in the median, {found['0.95']:.3g} p95"
         summary = f"{len(judged)} estimates: relative error {error}"

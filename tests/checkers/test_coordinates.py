@@ -78,3 +78,9 @@ def test_a_sample_of_another_form_is_an_error_that_says_where(recorded: Recorded
     ]
     with pytest.raises(ValueError, match="event 1: n2 needs"):
         Coordinates(0.2).check(recorded(*rows))
+
+
+def test_the_evidence_includes_the_latest_wrong_estimate(recorded: Recorded) -> None:
+    rows = [*believed(1, 0.05, 0.01, 5), *believed(2, 0.01, 0.01, 9), *believed(30, 0.02, 0.01, 9)]
+    verdict = Coordinates(0.2, None).check(recorded(*rows))
+    assert verdict.valid == "invalid" and "at 30.000 s" in verdict.evidence[-1].summary

@@ -9,7 +9,7 @@ from splitbrain.checkers.catalogue import build_checker_by_name
 from splitbrain.checkers.delivery import Delivery
 from splitbrain.checkers.locks import Locks
 from splitbrain.checkers.unique_ids import UniqueIds
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 
 Recorded = Callable[..., History]
 Rows = tuple[tuple[Any, ...], ...]
@@ -154,6 +154,15 @@ def test_a_lock_that_nobody_can_still_have_is_free(recorded: Recorded) -> None:
     assert verdict.valid == "invalid"
     assert "although for 3.5 s no client had acquired it" in verdict.summary
     assert "recovery" in verdict.details["excused by"]
+
+
+@pytest.mark.parametrize(
+    ("error", "valid"), [("n2: nothing listens on port 8500", "valid"), ("taken", "invalid")]
+)
+def test_a_refused_connection_does_not_show_a_stuck_lock(error: str, valid: str) -> None:
+    events = [(0, "invoke", None), (1, "ok", None), (8, "invoke", None), (9, "fail", error)]
+    ops = [Op(n, at * 10**9, kind, n // 2, "acquire", error=why) for n, (at, kind, why) in enumerate(events)]
+    assert Locks(free_seconds=3).check(History(ops)).valid == valid
 
 
 @pytest.mark.parametrize("gives_up", [release(1, 0, "fail"), use(1, 0, 1, "info")])
