@@ -138,8 +138,8 @@ class FinalPhaseGenerator(msgspec.Struct, frozen=True):
     """The generator of one thread's operations in the final phase.
 
     `readers` is a count: threads 0 to `readers - 1` read the whole stream, and the other threads only ask
-    whether the stream exists. If it exists, the thread then publishes a last message (the operation `flush`)
-    to test its connection.
+    whether the stream exists. If it exists, every thread then publishes its last messages (the operation
+    `flush`) to test its connection.
     """
 
     readers: int

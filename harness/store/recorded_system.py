@@ -38,7 +38,8 @@ class RecordedSystem(System):
 
 
 class RecordedReplicatedSystem(RecordedSystem):
-    """A `RecordedSystem` adapter for a run in which the replicas were compared."""
+    """A `RecordedSystem` that also implements `Replicated`, so that a stored comparison of replicas is
+    checked again. It has no replicas to read."""
 
     def list_replica_nodes(self, options: Options) -> Sequence[str]:
         return ()

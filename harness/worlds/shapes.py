@@ -80,7 +80,8 @@ class Shape:
         return self.held or self.trickle_ms > 0
 
     def speed_up(self, factor: int) -> Shape:
-        """Return the shape that has the same effect on a cluster whose time passes `factor` times as fast."""
+        """Return a copy for a cluster that runs `factor` times as fast: delays are divided by `factor`, and
+        the bandwidth is multiplied by it."""
         return replace(
             self,
             # The default is not a request for a delay, so it must stay the default.
