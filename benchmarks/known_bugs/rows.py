@@ -102,7 +102,7 @@ ROWS = (
     _row(15, "A removed peer counts towards the quorum", f"{_NATS}/pull/7589",
          "nats 2.12.1 2.12.3", _LOST, _REMOVAL),
     _row(16, "A crash during a catch-up loses transactions", f"{_ZOOKEEPER}/pull/2111",
-         "zookeeper 3.9.1 3.9.2", f"{_LOST}|{_DIVERGED}"),
+         "zookeeper 3.9.1 3.9.2", f"{_LOST}|{_DIVERGED}", "kill|power|crash-point|syscall"),
     _row(17, "A hole in the log loses data", f"{_ZOOKEEPER}/pull/2254",
          "zookeeper 3.9.3 3.9.4", f"{_LOST}|{_DIVERGED}"),
     _row(18, "A slot's migration is reverted", "https://github.com/redis/redis/pull/12344",

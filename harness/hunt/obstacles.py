@@ -8,6 +8,7 @@ from splitbrain.harness.store.night import EntryRecord, NightRecord
 
 IN_A_ROW_MAX = 4
 """Trials that may fail to start one after the other. A single one may have been unlucky."""
+_SLOW_START = "did not become ready within"
 
 
 class HuntAborted(Exception):
@@ -38,7 +39,9 @@ class StartFailureDetector:
         if why is not None and ended is entries[0]:
             what = f"{ended.system} does not start" if is_systems_fault else "the first trial could not run"
             raise HuntAborted(_describe_start_failure(what, ended))
-        if (is_systems_fault or ended.state == "skipped") and ended is entries[1]:
+        # A system rejects a setting by exiting. A start that is only slow may be due to a busy machine.
+        is_rejected = is_systems_fault and _SLOW_START not in (why or "")
+        if (is_rejected or ended.state == "skipped") and ended is entries[1]:
             self._suspects_settings = bool(
                 _get_arguments_for_option(ended, "setting") - _get_arguments_for_option(entries[0], "setting")
             )

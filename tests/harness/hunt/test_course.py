@@ -220,6 +220,12 @@ def test_settings_that_the_system_rejects_stop_the_hunt(script, capsys):
     assert "starts, but not with the settings of its search space: n1 ended" in capsys.readouterr().err
 
 
+def test_one_slow_start_is_not_blamed_on_the_settings(script, tmp_path):
+    script += [VALID, ("setup failed", "n1 did not become ready within 60 s: it has not settled")]
+    main(["hunt", "--world=sim", "--workload=set", "--trials=4"])
+    assert [entry.outcome for entry in last(tmp_path).entries] == ["valid", "setup failed", "valid", "valid"]
+
+
 def test_only_several_failed_starts_in_a_row_stop_the_hunt(script, tmp_path, capsys):
     script += [VALID, DEAD, DEAD, DEAD, VALID, DEAD, DEAD, DEAD, DEAD]
     assert main([*HUNT, "--trials=20"]) == 5
