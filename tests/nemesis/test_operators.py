@@ -287,7 +287,7 @@ def test_proconsul_goes_over_to_what_its_files_define_and_keeps_what_was_registe
 
 def test_a_fault_comes_when_a_line_appears_and_hits_who_said_it(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
-        cluster.get_log_path("n4").write_text("snapshot 1 taken\n")  # before anybody waits for it
+        cluster.get_log_path("n4").write_text("snapshot 1 taken\n")  # before the nemesis waits for it
         kill = EventTriggeredNemesis(KillNemesis(), "log:snapshot")
         killing = asyncio.create_task(kill.invoke(environment, Operation("start-kill", "one")))
         await asyncio.sleep(0.05)
