@@ -45,8 +45,11 @@ def call_with_error_prefix(prefix: str, action: Callable[[], Result]) -> Result:
 
 
 def expand_id_prefix(client: Client, kind: str, part: str) -> str:
-    """Expand an id prefix or a built-in name to the full id. Raises CommandFailed unless exactly one id
-    matches."""
+    """Return the full id of the token, policy or role (`kind`) whose id starts with `part`.
+
+    `part` may also be the name of a built-in object, such as "anonymous". Raises CommandFailed unless exactly
+    one id matches.
+    """
     known = KNOWN.get(kind, {}).get(part)
     if known is not None or len(part) == 36:
         return known or part
@@ -177,7 +180,8 @@ def define_identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
 
 
 def print_acl_object(arguments: Arguments, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
-    """Print `value` as JSON or, by default, as the lines that `pretty` yields."""
+    """Print `value` as JSON if `-format` selects JSON. Otherwise print the lines that `pretty` yields for
+    it."""
     if arguments.is_json_format():
         print_line(json.dumps(value, indent=4, ensure_ascii=False))
     else:
@@ -208,7 +212,7 @@ def format_links_and_identities(token_or_role: Mapping[str, Any]) -> Iterator[st
 
 
 def format_time(text: str) -> str:
-    """Reformat an RFC 3339 timestamp as Go prints a time."""
+    """Convert an RFC 3339 timestamp to Go's default format, such as `2024-01-02 15:04:05 +0000 UTC`."""
     found = re.fullmatch(r"(.{19})(\.\d+)?(Z|.\d\d:\d\d)", text)
     if found is None:
         return text

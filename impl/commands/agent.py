@@ -90,7 +90,10 @@ def _report_failure(code: int, text: str) -> int:
 
 @contextlib.contextmanager
 def _maintain_pid_file(path: str) -> Iterator[None]:
-    """Keep this process's id in the file `path`, if one is given, while the context is active."""
+    """Write this process's id to the file `path`, and remove the file when the context exits.
+
+    Do nothing if `path` is empty.
+    """
     if not path:
         yield
         return

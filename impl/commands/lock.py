@@ -122,8 +122,10 @@ def _run_lock_command(arguments: Arguments) -> int:
 
 
 def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdin: bool) -> bool | None:
-    """Run the command, forwarding signals to it. Returns whether it succeeded, or None if the lock was
-    lost."""
+    """Run `command` as a child process while holding `lock`, and forward signals to the child.
+
+    Return whether the child succeeded. If the lock is lost, terminate the child and return None.
+    """
     words = [os.environ.get("SHELL") or "/bin/sh", "-c", " ".join(command)] if shell else command
     held = {**os.environ, "CONSUL_LOCK_HELD": "true"}
     source = None if pass_stdin else subprocess.DEVNULL

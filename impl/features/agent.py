@@ -77,7 +77,7 @@ async def _get_version(exchange: Exchange) -> Response:
 
 
 async def _join_cluster(exchange: Exchange) -> Response:
-    """Join the agent at the address in the path."""
+    """Make this agent join a cluster by contacting the agent whose address is in the URL path."""
     await exchange.agent.join([parse_key(exchange.path)], wan="wan" in exchange.parameters)
     return Response(200)
 
@@ -93,13 +93,16 @@ async def _reload_config(exchange: Exchange) -> Response:
 
 
 async def _leave_cluster(exchange: Exchange) -> Response:
-    """Leave gracefully. Responds once the leave is broadcast, because a stopped agent could not respond."""
+    """Make this agent leave the cluster gracefully and stop.
+
+    The response is sent as soon as the leave has been broadcast, because a stopped agent could not respond.
+    """
     await exchange.agent.begin_leaving()
     return Response(200)
 
 
 async def _force_leave(exchange: Exchange) -> Response:
-    """Mark the failed member named in the path as left."""
+    """Change the gossip status of a failed member to "left". The URL path gives the member's name."""
     parameters = exchange.parameters
     exchange.agent.force_leave(parse_key(exchange.path), "prune" in parameters, wan="wan" in parameters)
     return Response(200)

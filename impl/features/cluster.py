@@ -47,7 +47,7 @@ CLUSTER = Schema("cluster", ClusterSettings, lambda row: "")
 
 
 def get_cluster_settings(store: Store) -> ClusterSettings:
-    """Return the cluster's row. Its id is empty until the first leader assigns one."""
+    """Return the cluster's id and autopilot settings. The id is empty until the first leader assigns one."""
     return store[CLUSTER].get("") or ClusterSettings()
 
 

@@ -203,7 +203,7 @@ async def _update_coordinate(exchange: Exchange) -> Response:
 
 
 def _make_coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
-    """Return a route that responds with 401 if coordinates are disabled."""
+    """Return a route that calls `handler`, or responds with 401 if network coordinates are disabled."""
 
     async def handle_if_enabled(exchange: Exchange) -> Response:
         if exchange.agent.config.disable_coordinates:

@@ -97,7 +97,8 @@ class EventBuffer:
         )
 
     def list_by_name(self, name: str) -> list[tuple[int, Event]]:
-        """Return the events with this name, or all events if `name` is empty."""
+        """Return (Lamport time, event) for each event with this name, or for all events if `name` is
+        empty."""
         return [one for one in self._events if name in ("", one[1].name)]
 
     async def wait_for_change(

@@ -55,8 +55,8 @@ class LeaderContext(Protocol):
     async def apply(self, command: Command[Result]) -> Result:
         """Replicate a command through Raft, and return its result.
 
-        A duty need not catch errors from this call. It is restarted after one, as long as this server is the
-        leader.
+        The calling leader task need not catch errors from this method. A task that fails is restarted, as
+        long as this server is the leader.
         """
         ...
 
@@ -76,7 +76,8 @@ Duty = Callable[[LeaderContext], Awaitable[None]]
 
 
 class Feature(NamedTuple):
-    """The tables, requests, routes and leader duties of one API. Every part is optional."""
+    """The parts that implement one API, such as KV: its tables, requests, HTTP routes and background tasks
+    for the leader. Every part is optional."""
 
     tables: tuple[Schema[Any], ...] = ()
     queries: tuple[type[Query[Any] | ServerRequest[Any] | LeaderRequest[Any]], ...] = ()

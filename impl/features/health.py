@@ -21,7 +21,7 @@ STATES = ("any", catalog.PASSING, catalog.WARNING, catalog.CRITICAL)
 
 
 class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
-    """A query for all checks with a status, or for every check if `state` is "any"."""
+    """A query for the health checks whose status is `state`, or for all checks if `state` is "any"."""
 
     state: str
 

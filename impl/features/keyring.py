@@ -51,7 +51,8 @@ class PoolKeyringResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
 
 
 class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag="Internal.KeyringOperation"):
-    """A request to list, install, use or remove a gossip key, which any server can handle."""
+    """A request to list the gossip encryption keys, or to install, remove or switch to one. Any server can
+    handle the request."""
 
     question: str
     """The operation: `keys.LIST`, or one of `keys.CHANGES`."""

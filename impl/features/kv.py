@@ -76,8 +76,8 @@ class Tombstone(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Lock(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The record that `session` holds the lock on `key`. These rows form an index of the locked keys by
-    session."""
+    """A row that records that `session` holds the lock on `key`. It is used to find the keys that a session
+    has locked."""
 
     session: str
     key: str
@@ -137,7 +137,7 @@ def truncate_keys_at_separator(keys: list[str], prefix: str, separator: str) -> 
 
 
 class Get(Query[Pair | None], frozen=True, tag="KVS.Get"):
-    """A query for one key's pair."""
+    """A query for the key/value pair of one key. The result is None if the key does not exist."""
 
     key: str
 
@@ -291,7 +291,11 @@ class Acquire(Command[bool | str], frozen=True, tag="lock"):
 
 
 class Release(Command[bool | str], frozen=True, tag="unlock"):
-    """A command that sets a key and unlocks it. Returns False if the session does not hold the lock."""
+    """A command that releases a session's lock on a key and sets the key's value.
+
+    Returns True on success, and False if the session does not hold the lock. Returns an error message if
+    `session` is empty.
+    """
 
     key: str
     value: bytes

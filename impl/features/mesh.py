@@ -86,7 +86,7 @@ class PutRootCertificate(Command[bool], frozen=True, tag="connect-ca"):
 class CreateRootCertificate(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
     """A request to create the service mesh's root certificate, unless one exists. Always returns True.
 
-    The leader generates the certificate. If callers could supply it, they could keep its private key.
+    The leader generates the certificate itself, so that no caller can know its private key.
     """
 
     trust_domain: Annotated[str, msgspec.Meta(max_length=255)]

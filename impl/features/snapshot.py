@@ -129,7 +129,8 @@ class CheckRestoreIsAllowed(LeaderRequest[bool], frozen=True, tag="Snapshot.Expe
 
 
 class StageRestorePart(Command[bool], frozen=True, tag="stage-snapshot"):
-    """A command that stages one part of a restore. Always returns True."""
+    """A command that stores one piece of an uploaded snapshot, for a later `RestoreSnapshot`. Always returns
+    True."""
 
     part: RestorePart
 
@@ -139,7 +140,8 @@ class StageRestorePart(Command[bool], frozen=True, tag="stage-snapshot"):
 
 
 class DiscardRestoreParts(Command[bool], frozen=True, tag="discard-snapshot"):
-    """A command that removes the staged parts of an abandoned restore. Always returns True."""
+    """A command that deletes the uploaded pieces of a snapshot whose restore was abandoned. Always returns
+    True."""
 
     restore: str
 
@@ -150,7 +152,7 @@ class DiscardRestoreParts(Command[bool], frozen=True, tag="discard-snapshot"):
 
 @dataclass(slots=True)
 class _DecodedSnapshotState:
-    """A decoded state that is ready to be swapped in."""
+    """The tables decoded from an uploaded snapshot, ready to replace the current tables."""
 
     index: int
     tables: dict[str, dict[str, Any]]
@@ -274,7 +276,8 @@ def _preserve_lock_safety_after_restore(
 
 
 async def discard_abandoned_restores(leader: LeaderContext) -> None:
-    """Keep discarding the staged parts of restores that were never finished. This is a leader duty."""
+    """Periodically delete the uploaded pieces of snapshots whose restore never finished. Runs on the
+    leader."""
     since_ns: dict[tuple[str, int], int] = {}
     while True:
         now_ns = leader.clock.monotonic_ns()

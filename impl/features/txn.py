@@ -87,7 +87,7 @@ class OperationError(msgspec.Struct, frozen=True):
 
 
 class CatalogResult(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A catalog row in a transaction's results."""
+    """The node, service or check that one operation of a transaction returns."""
 
     after: int
     """How many pairs precede this row in the results."""
@@ -139,7 +139,7 @@ class _OperationFailed(Exception):
 
 
 def is_read_only(operations: Sequence[Operation]) -> bool:
-    """Return whether no operation has a verb that can change the state."""
+    """Return whether all of a transaction's `operations` only read the state."""
     return not any(operation.verb in CHANGES for operation in operations)
 
 
@@ -314,7 +314,8 @@ def _make_kv_result_without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
 
 
 def _quote(text: str) -> str:
-    """Quote text as Go's %q does. For printable text, that equals its JSON encoding."""
+    """Return `text` as a quoted JSON string. For printable text, this matches the `%q` of Consul's
+    messages."""
     return msgspec.json.encode(text).decode()
 
 

@@ -24,7 +24,7 @@ log = logging.getLogger("agent.operator")
 
 
 class ServiceUsage(msgspec.Struct, frozen=True, rename="pascal"):
-    """The service counts of one datacenter."""
+    """The numbers of services and service instances that are registered in one datacenter."""
 
     services: int
     service_instances: int

@@ -94,7 +94,10 @@ def parse_unsigned(text: str, error: str) -> int:
 
 
 def parse_key(path: bytes) -> str:
-    """Percent-decode a key, or a prefix of keys. Raises HttpError 400."""
+    """Percent-decode the end of a URL path, such as a KV key, an id or a name.
+
+    Raises HttpError 400 for a malformed escape, invalid UTF-8 or an unprintable character.
+    """
     encoded = path
     if b"%" in path:
         if _BROKEN_ESCAPE.search(path):

@@ -217,8 +217,10 @@ async def start_http_server(agent: AgentWithRoutes, ports: Ports) -> HttpServer:
         return made
 
     def make_tls_protocol() -> asyncio.Protocol:
-        """Create the protocol for an HTTPS connection with the current certificate, which a reload may
-        change."""
+        """Create the protocol for one HTTPS connection.
+
+        The certificate is looked up for each connection, because a configuration reload may replace it.
+        """
         context = agent.tls.https
         if context is None:
             return _CloseOnConnectProtocol()

@@ -182,9 +182,9 @@ class Agent:
     async def _open_wan_pool(self, wan: WanPool) -> None:
         """Open the WAN gossip pool. Raises OSError if its port is taken.
 
-        As an exception, the server logs a warning and runs without the pool if it has a custom server port,
-        the default WAN port, and no WAN addresses to join. Configurations written for release ba1630d need
-        this, because they put several servers on one address and set no WAN port.
+        A taken port is tolerated in one case: the server has a custom server port, the default WAN port, and
+        no WAN addresses to join. It then logs a warning and runs without the pool. Configurations written for
+        release ba1630d need this, because they put several servers on one address and set no WAN port.
         """
         config = self.config
         try:

@@ -118,7 +118,7 @@ class PaxosAccept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
 
 
 class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
-    """The announcement of the decided initial configuration."""
+    """A request that tells a server which initial Raft configuration Paxos has decided on."""
 
     configuration: Configuration
 
@@ -128,8 +128,10 @@ class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
 
 
 class BootstrapContext(ServerContext, Protocol):
-    """The interface through which the bootstrap uses its own server: a `ServerContext` that also has a
-    `Bootstrapper` and can call other servers."""
+    """The interface to the local server that cluster bootstrap needs.
+
+    It extends `ServerContext` with the server's `Bootstrapper` and a method to call other servers.
+    """
 
     @property
     def bootstrapper(self) -> Bootstrapper: ...
@@ -174,7 +176,7 @@ class Bootstrapper:
         return self
 
     async def finish_interrupted_bootstrap(self) -> None:
-        """Finish a bootstrap that was decided before the last restart."""
+        """Apply the initial Raft configuration, if one was decided and saved before this server restarted."""
         if self._ledger.founded is not None:
             await self.apply_decided_configuration(self._ledger.founded)
 

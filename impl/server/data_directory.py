@@ -27,10 +27,10 @@ FORMATS: dict[str, tuple[int, Callable[..., Any]]] = {
 
 
 def refuse_files_from_newer_release(disk: Disk) -> None:
-    """Raise StateError if a newer release wrote one of the files.
+    """Raise StateError if one of the files in `FORMATS` has a newer format than this release can read.
 
-    Call this before anything else reads or writes the directory: a file's own reader would report it as
-    damaged, or would drop its unknown parts at the next write.
+    Call this before anything else reads or writes the data directory. Otherwise the code that loads such a
+    file would report it as damaged, or would drop its unknown parts at the next write.
     """
     for name, (known, decode) in FORMATS.items():
         try:

@@ -243,9 +243,10 @@ class Driver:
             self._reads.pop(number, None)
 
     def get_time_since_leader_contact_ns(self) -> int | None:
-        """Return the time since the last contact with a leader: 0 on the leader, None if there never was one.
+        """Return the time since this server last heard from a leader.
 
-        A former leader counts the end of its leadership as a contact (hashicorp/raft: raft.go, runLeader).
+        Return 0 if this server is the leader, and None if it has never known a leader. For a former leader,
+        the end of its own leadership counts as a contact (hashicorp/raft: raft.go, runLeader).
         """
         if self.core.role is Role.LEADER:
             return 0
@@ -291,7 +292,10 @@ class Driver:
             await self._clock.sleep(TRANSFER_POLL_NS)
 
     def bootstrap(self, configuration: Configuration) -> None:
-        """Start a new cluster. Raises ConfigurationChangeRefused if this server already has one."""
+        """Start a new Raft cluster with `configuration`.
+
+        Raises ConfigurationChangeRefused if this server already belongs to a cluster.
+        """
         self.core.bootstrap(configuration)
         self._schedule_core_step()
 
@@ -345,7 +349,7 @@ class Driver:
         self._complete_read_barriers()
 
     def _complete_read_barriers(self) -> None:
-        """Complete the read barriers whose index has been applied."""
+        """Wake the callers of `wait_for_read_barrier` whose read index the state machine has now applied."""
         while self._unapplied_reads and self._unapplied_reads[0][0] <= self.machine.last_applied:
             index, number = heapq.heappop(self._unapplied_reads)
             future = self._reads.get(number)
@@ -556,8 +560,10 @@ class Driver:
             self.stop_with_error(error)
 
     def _dequeue_write_batch(self) -> list[_WriteJob]:
-        """Dequeue the next batch of writes. A received snapshot replaces the log, so it is a batch of its
-        own."""
+        """Remove and return the next batch of queued disk writes.
+
+        A snapshot from the leader is always alone in its batch, because it replaces the log.
+        """
         batch = [self._writes.popleft()]
         while self._writes and batch[0].effects.snapshot is None and self._writes[0].effects.snapshot is None:
             batch.append(self._writes.popleft())

@@ -119,7 +119,8 @@ class AclGuard:
         )
 
     def enable_local_token_lookup_if_primary(self, store: Store) -> None:
-        """Resolve tokens from this server's `store`, if this is the primary datacenter."""
+        """Make later token lookups read this server's `store` directly, if the server is in the primary
+        datacenter."""
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
 
@@ -340,7 +341,10 @@ def _authorize(request: Request[Any], context: AclContext) -> None:
 
 
 def _find_prepared_query_token(query: Query[Any], store: Store) -> str:
-    """Return the token stored with a prepared query, which overrides the caller's, or "" if there is none."""
+    """Return the ACL token stored with the prepared query that `query` executes, or "" if there is none.
+
+    A stored token is used in place of the caller's token.
+    """
     if not isinstance(query, ExecuteLocalQuery):
         return ""
     try:

@@ -103,9 +103,10 @@ class LeaderTaskSupervisor:
                     task.cancel()
 
     async def _wait_for_leadership_change(self, until_leader: bool) -> None:
-        """Wait until this server is the leader or, if `until_leader` is false, until its leadership ends.
+        """Wait until this server becomes the leader (`until_leader` is true) or stops being the leader
+        (false).
 
-        A new term or a restored snapshot also counts as the end of its leadership.
+        The second wait also ends if the term changes, or if an operator restores a snapshot.
         """
         core, store = self._driver.core, self.store
         began = core.term, store.generation

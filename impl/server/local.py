@@ -75,9 +75,10 @@ class LocalState:
         members: Callable[[], Sequence[Member]],
         tokens: AgentTokens,
     ) -> None:
-        """Restore the persisted registrations. `request` sends an RPC and can raise RequestFailed.
+        """Restore the services and checks that were saved to disk.
 
-        Raises OSError, and StateError if the file is damaged.
+        Raises OSError if their file cannot be read, and StateError if it is damaged. `request` is the
+        function that sends RPCs to the servers; it can raise RequestFailed.
         """
         self.services: dict[str, Service] = {}
         self.checks: dict[str, Check] = {}
@@ -432,9 +433,9 @@ class LocalState:
         return self._registration_tokens.get(make_service_or_check_key(row), "") or self._tokens.default
 
     async def _sync_to_catalog(self) -> bool:
-        """Make the catalog match the local state, and return whether it accepted everything.
+        """Update the catalog to match this agent's services and checks.
 
-        Raises RequestFailed.
+        Return whether the catalog accepted every registration. Raises RequestFailed.
         """
         name = self._config.node_name
         there = (await self._send_request(catalog.GetNodeWithServicesAndChecks(name))).result

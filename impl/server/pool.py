@@ -261,11 +261,11 @@ class Pool:
             self.process_effects()
 
     def track_incoming_stream(self, exchange: _GossipStreamProtocol) -> None:
-        """Track an incoming TCP connection. If too many are open, close the oldest connection from the
-        address that has the most.
+        """Track an incoming TCP connection, and enforce the limit on their number.
 
-        Refusing the new connection instead would let an attacker without the gossip key block all joins with
-        idle connections.
+        Over the limit, find the IP address with the most open connections, and close its oldest one. Refusing
+        the new connection instead would let an attacker without the gossip key block all joins with idle
+        connections.
         """
         self._exchanges[exchange] = None
         inbound = [one for one in self._exchanges if one.task is None]
@@ -372,6 +372,6 @@ class _GossipStreamProtocol(asyncio.Protocol):
         self._pool.untrack_stream(self)
 
     def finish_with_error(self, why: str) -> None:
-        """Complete the exchange with the error `why`, unless it has already finished."""
+        """Mark this connection's request as failed with the message `why`, unless it has already finished."""
         if not self.finished.done():
             self.finished.set_result(why)

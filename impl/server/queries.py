@@ -31,7 +31,7 @@ class ExecutableQuery(Protocol[Result_co]):
 
 
 def compute_max_blocking_ns(request: Request[Any], options: Options) -> int:
-    """Return the longest that a request may block, including jitter; 0 unless it is a blocking query."""
+    """Return how long a blocking query may wait at most, including jitter. Return 0 for any other request."""
     if options.min_index == 0 or not isinstance(request, Query):
         return 0
     longest_ns = get_blocking_wait_ns(options)

@@ -95,8 +95,11 @@ class NonVoterStabilityTracker:
     """A tracker of how long each non-voter has been healthy during one leader's term."""
 
     def __init__(self, begun_ns: int, heartbeats_ns: int) -> None:
-        """Start tracking at `begun_ns`. A non-voter that is silent for up to `heartbeats_ns` still counts as
-        in contact."""
+        """Create the tracker for a leadership that began at `begun_ns`.
+
+        A non-voter may be silent for up to `heartbeats_ns`, or for autopilot's last contact threshold if that
+        is longer, and still count as healthy.
+        """
         self._begun_ns = begun_ns
         self._heartbeats_ns = heartbeats_ns
         self._healthy_since_ns: dict[str, int] = {}

@@ -72,8 +72,8 @@ def _find_last_configuration_term(restored: RestoredState) -> int:
 
 
 async def apply_peers_file_recovery(disk: Disk, restored: RestoredState) -> Recovery | None:
-    """Apply an operator's manual recovery, and return the Raft configuration that it forces, or None if there
-    was none.
+    """Return the Raft configuration that an operator has forced with `peers.json`, or None if none was
+    forced.
 
     If the disk has a `peers.json`, its content is saved as `SAVED_FILE` and the file is removed. Otherwise an
     earlier recovery is read from `SAVED_FILE`. `restored` is the Raft state from the disk.

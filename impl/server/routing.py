@@ -88,9 +88,9 @@ Result = TypeVar("Result")
 
 
 class _RetryableError(Exception):
-    """The failure of one attempt at a request, which is safe to retry.
+    """An attempt at a request has failed in a way that makes a retry safe.
 
-    If no time is left for a retry, the caller gets the `RequestFailed` in `failure`.
+    The attribute `failure` is the `RequestFailed` to raise if no time is left for a retry.
     """
 
     def __init__(self, text: str, code: FailureCode = FailureCode.NO_LEADER) -> None:
@@ -195,7 +195,7 @@ class Router:
     async def _request_with_retries(self, request: Request[Result], options: Options) -> Reply[Result]:
         """Route a request, and retry it after retryable failures until `rpc_hold_timeout` expires.
 
-        A blocking query gets its wait time in addition.
+        For a blocking query, the deadline is extended by the query's wait time.
         """
         clock = self._ports.clock
         hold_ns = self._config.rpc_hold_timeout_ns
@@ -280,7 +280,10 @@ class Router:
         return list_datacenters_by_distance(self.gossip, self._config.datacenter)
 
     def get_identity(self) -> ServerIdentity:
-        """Return this server's id, datacenter, cluster id, Raft peers and era (see `impl.raft.terms`)."""
+        """Return this server's id, datacenter, cluster id, Raft peers and era.
+
+        The era is the range of Raft terms that belongs to one manual recovery (see `impl.raft.terms`).
+        """
         assert self._driver is not None
         name = get_cluster_settings(self._driver.machine.store).id
         peers = tuple(server.id for server in self.core.configuration.servers)

@@ -285,8 +285,11 @@ class RpcClientPool:
         return await client.call(request, options, forwarded, timeout_ns)
 
     def abandon_connection(self, address: Address, term: int, why: str) -> None:
-        """Stop using the connection that was opened to `address` for `term`. Its pending reads fail at once.
-        Its pending writes fail if they get no response within `WRITE_GRACE_NS`."""
+        """Stop using the connection that was opened to `address` for the Raft term `term`.
+
+        Read requests that are pending on it fail at once. Write requests fail if they get no response within
+        `WRITE_GRACE_NS`.
+        """
         client = self._clients.pop((address, term), None)
         if client is None:
             return
@@ -354,7 +357,10 @@ class _RpcClient:
                 frames.send(_encode(RpcCancellation(call_id)))
 
     async def _await_shared_connection(self) -> FramedConnection:
-        """Open the connection. All callers share one attempt, and cancelling a caller does not cancel it."""
+        """Connect to the server, and return the connection.
+
+        Concurrent callers share one connection attempt. The attempt continues if a caller is cancelled.
+        """
         if self._opening is None:
             loop = asyncio.get_running_loop()
             self._opening = loop.create_future()

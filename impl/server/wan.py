@@ -41,7 +41,10 @@ log = logging.getLogger("agent.serf.wan")
 
 
 class WanPool:
-    """One server's membership in the WAN pool. It calls `changed` after each change of a member."""
+    """A server's handle on the WAN gossip pool, which connects the servers of all datacenters.
+
+    It calls the callback `changed` whenever a member of the pool changes.
+    """
 
     def __init__(
         self,

@@ -182,8 +182,8 @@ class StateMachine:
     def restore_in_steps(self, data: bytes) -> Iterator[None]:
         """Restore a snapshot in short steps, so that the caller can do other work in between.
 
-        Only the last step changes the state, so the caller may abandon the iterator.
-        `Store.free_replaced_rows` frees the old rows.
+        Only the last step changes the state, so the caller may abandon the iterator. The replaced rows stay
+        in memory until the caller runs `Store.free_replaced_rows`.
         """
         last_applied, chunks = read_snapshot([table.schema for table in self.store.tables], data)
         keys = {table.schema.name: table.schema.key for table in self.store.tables}

@@ -38,10 +38,16 @@ class Query(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
 
 
 class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """A request that changes the state. It must not use a clock, randomness or iteration over a set."""
+    """A request that changes the replicated state.
+
+    Applying it must be deterministic: it must not read a clock, use randomness or iterate over a set.
+    """
 
     def find_validation_error(self) -> str:
-        """Return why the command is invalid in any state and must not be proposed, or "" if it is valid."""
+        """Return an error message if the command is invalid regardless of the state, and "" otherwise.
+
+        An invalid command must not be proposed.
+        """
         return ""
 
     def apply(self, store: Store, index: int) -> Result_co:
@@ -50,12 +56,16 @@ class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type")
 
 
 class IncrementalCommand(Command[Result_co], frozen=True):
-    """A command that could block a server for longer than a heartbeat timeout if it ran in one step."""
+    """A slow command that can do most of its work in short steps, before it is applied.
+
+    In one step, that work could block the server for longer than a heartbeat timeout.
+    """
 
     def prepare_in_steps(self, store: Store, index: int) -> Iterator[None]:
         """Do the slow part of the command in short steps, without changing the state.
 
-        Either `apply` or a snapshot restore follows. `apply` must also work if this method was not called.
+        The server then calls `apply`, unless it restores a snapshot instead. `apply` must also work if this
+        method was not called.
         """
         raise NotImplementedError
 

@@ -129,7 +129,8 @@ class WatchRegistry:
         return (key[:length] for length in range(len(key) + 1))
 
     def mark_all_keys_changed(self) -> None:
-        """Mark all watches to be woken."""
+        """Record that every key has changed, so that the store's next wake-up runs all watches of this
+        registry."""
         for registry in (self._on_key, self._on_prefix):
             for waiting in registry.values():
                 self._touched.update(waiting)

@@ -151,8 +151,11 @@ async def _read_own_token(exchange: Exchange) -> Response:
 
 
 async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> dict[str, Any]:
-    """Return the fields for `?expanded`: the token's roles, and its direct, inherited and synthetic
-    policies."""
+    """Return the extra JSON fields of a token that is read with `?expanded`.
+
+    They list the token's roles and all its policies: its own, those of its roles, and those generated for
+    service and node identities.
+    """
     roles: list[RoleView] = []
     for id_ in view.roles:
         role = (await exchange.send_request(queries.ReadRole(id_), non_blocking=True)).result

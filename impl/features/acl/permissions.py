@@ -110,7 +110,7 @@ def _authorize_txn_operation(
     """Raise PermissionDenied or RequestFailed unless the caller may perform this operation of a transaction.
 
     `registered` maps (node, service id) to the service name, for each service that the transaction mentions.
-    A check may belong to such a service before it is in the catalog.
+    The map is needed to authorize a health check whose service is not in the catalog yet.
     """
     require, verb = context.authority.require_access, operation.verb
     if operation.node is not None:

@@ -28,7 +28,7 @@ from splitbrain.impl.state import Query, Store
 
 
 class ResolvedToken(msgspec.Struct, frozen=True):
-    """A resolved token: everything needed to authorize its requests, without its secret."""
+    """The data needed to authorize the requests of one ACL token. It does not include the token's secret."""
 
     accessor: str
     rules: tuple[str, ...] = ()

@@ -22,7 +22,8 @@ _EMPTY_FNV_HASH = bytes.fromhex("6c62272e07bb014262b821756295c58d")
 
 
 def _compute_acl_object_hash(*parts: str) -> bytes:
-    """Return the `Hash` field, which Consul uses to detect changes."""
+    """Hash `parts` into the `Hash` field of a token, policy or role. Consul uses that field to detect
+    changes."""
     return blake2b("".join(parts).encode(), digest_size=32).digest()
 
 
@@ -112,8 +113,10 @@ def role_to_json(view: RoleView) -> dict[str, Any]:
 
 
 def make_synthetic_policy(identity: ServiceIdentity | NodeIdentity) -> Policy:
-    """Return the synthetic policy of a service or node identity, with the id and name that Consul gives
-    it."""
+    """Return the policy that grants the permissions of a service or node identity (a "synthetic" policy).
+
+    It has the id and name that Consul would give it.
+    """
     if isinstance(identity, ServiceIdentity):
         about, where = f'service identity "{identity.service}"', identity.datacenters
     else:

@@ -65,8 +65,7 @@ class ServiceIdentity(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """An ACL grant of what one node's agent needs: write access to that node, and read access to all
-    services.
+    """An ACL grant that lets a token write to one node and read all services, as that node's agent must.
 
     It is attached to a token or role in place of a handwritten policy.
     """

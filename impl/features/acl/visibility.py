@@ -151,7 +151,10 @@ def _hide_address_owner_unless_readable(result: AddressOwner | None, context: Ac
 
 
 def filter_transaction_outcome(result: txn.TransactionResult, context: AclContext) -> Filtered:
-    """Remove the pairs and rows that the caller may not read from a transaction's result."""
+    """Return a transaction's result without the keys and catalog rows that the caller may not read.
+
+    Also return whether anything was removed.
+    """
     is_seen = [_can_read_kv_pair(context.authority, pair) for pair in result.pairs]
     rows = tuple(
         msgspec.structs.replace(row, after=sum(is_seen[: row.after]))

@@ -37,7 +37,10 @@ TOO_DEEP = f"a value is nested more than {DEPTH_MAX} levels deep"
 
 
 class InvalidChange(Exception):
-    """An invalid change, with Consul's error message. The caller must roll back its earlier changes."""
+    """A requested change to the state is invalid. The message is Consul's.
+
+    The code that catches this error must roll back the changes that it has already made.
+    """
 
 
 CHECK_FAILED_HOOKS: list[Callable[[Store, int, str, str], None]] = []
@@ -71,10 +74,10 @@ def _mark_node_changed(store: Store, index: int, node: str) -> None:
 
 
 def _forget_last_change_index(store: Store, index: int, key: str) -> None:
-    """Delete the record of when a node or service last changed, because it was removed from the catalog.
+    """Delete the `LastChangeIndex` row `key` of a node or service that was removed from the catalog.
 
-    All removed nodes and services share one record, under the key `GONE`. That record is set to `index`, and
-    queries for any of them report it.
+    Queries for any removed node or service report the index in one shared row, `GONE`. Set that row to
+    `index`.
     """
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)

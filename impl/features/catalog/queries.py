@@ -26,7 +26,7 @@ from splitbrain.impl.state import Query, Store
 
 
 class ServiceInstance(msgspec.Struct, frozen=True, dict=True):
-    """A service instance with its node and the health checks of both."""
+    """A service instance, together with its node, its own health checks and the node's health checks."""
 
     node: Node
     service: Service
@@ -77,7 +77,7 @@ def _matches_node_meta(node: Node | None, meta: Mapping[str, str]) -> bool:
 
 
 class ListInstances(Query[tuple[ServiceInstance, ...]], frozen=True, tag="Health.ServiceNodes"):
-    """A query for the instances of a service, each with its own checks and its node's."""
+    """A query for the instances of a service. Each comes with its own health checks and those of its node."""
 
     name: str
 

@@ -169,8 +169,11 @@ class RegistrationBody(msgspec.Struct, frozen=True, rename="pascal"):
     partition: str = ""
 
     def to_command(self) -> Register:
-        """Convert the body to a `Register` command. Raises InvalidChange for the error that Consul reports
-        first."""
+        """Convert the body to a `Register` command.
+
+        Raises InvalidChange if the body is invalid. If it has several errors, the one raised is the one that
+        Consul would report.
+        """
         _validate_node_name_and_id(self.node, self.id)
         if not self.address and not self.skip_node_update:
             raise InvalidChange("Must provide address if SkipNodeUpdate is not set")

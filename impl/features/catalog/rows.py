@@ -36,8 +36,10 @@ class SecondaryIndexRow(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LastChangeIndex(msgspec.Struct, frozen=True, array_like=True):
-    """The log index at which a part of the catalog last changed. Blocking queries report it as their
-    index."""
+    """A row with the log index of the last change to one part of the catalog, such as a node or a service.
+
+    A blocking query on that part reports this index as X-Consul-Index.
+    """
 
     key: str
     index: int

@@ -61,7 +61,8 @@ class ExecutionResult(msgspec.Struct, frozen=True):
 
 
 class ResolvePreparedQuery(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Explain"):
-    """A query that resolves a name or id to a prepared query, rendering it if it is a template."""
+    """A query that finds a prepared query by name or id. If it finds a template, it fills in the
+    placeholders."""
 
     name: str
 
@@ -90,9 +91,9 @@ class ExecuteLocalQuery(Query[ExecutionResult | None], frozen=True, tag="Prepare
 
 
 class ExecuteRemoteQuery(Query[tuple[ServiceInstance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
-    """A query for the healthy instances of a service, used for failover.
+    """A query for the healthy instances of a service, sent to another datacenter during failover.
 
-    A datacenter sends it to another one when a prepared query finds no local instance.
+    Failover happens when a prepared query finds no instance in the local datacenter.
     """
 
     wanted: ServiceQuery

@@ -133,7 +133,10 @@ def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
 
 
 def find_validation_error(query: PreparedQuery) -> str:
-    """Validate a query without using the state. Returns Consul's error message, or "" if it is valid."""
+    """Return Consul's error message if the prepared query is invalid, or "" if it is valid.
+
+    Checks that need the replicated state, such as whether the name is taken, are not made here.
+    """
     service, failover = query.service, query.service.failover
     if not (query.name or query.template.type or query.session):
         return "Invalid prepared query: Must be bound to a session"
