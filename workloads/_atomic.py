@@ -70,7 +70,7 @@ async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> AtomicC
 class OneShotAtomicClient:
     """The `AtomicClient` adapter for a client that sends each transaction as one request.
 
-    Writes therefore cannot depend on reads.
+    It does not support `read_modify_write`, because a write in such a request cannot depend on a read.
     """
 
     def __init__(self, client: Any) -> None:

@@ -14,10 +14,10 @@ def has_fresh_reads(test: Test) -> bool:
 
 
 def has_monotonic_server_reads(test: Test) -> bool:
-    """Return whether, in this test, a server must never answer a read with an older state than it did before.
+    """Return whether this test requires that each server's successive reads never go back to an older state.
 
-    The result is False only if the read mode is "default" and the test does not require fresh reads. A server
-    then forwards reads to a leader that may have been deposed.
+    The only exception is a test in the read mode "default" that does not require fresh reads. In that mode, a
+    server forwards reads to the leader, which may have been deposed and have an older state.
     """
     return test.requires_fresh_reads or test.options.reads != "default"
 

@@ -10,8 +10,8 @@ from splitbrain.harness.test import Test
 def delay_by_staleness_bound(test: Test, reads: Source) -> Source:
     """Return a generator that runs `reads` on each thread, after a pause that lets stale replicas catch up.
 
-    The pause is the promise's `staleness`, the greatest age that a read may have. Without that bound there is
-    no pause.
+    The pause lasts `test.promise.staleness` seconds, the most by which a read may lag behind the writes. If
+    the system promises no such bound, there is no pause.
     """
     behind = 0.0 if test.promise is None else test.promise.staleness or 0.0
     return gen.each_thread(gen.concat(gen.sleep(behind), reads) if behind else reads)

@@ -112,8 +112,10 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
         return TransactionGenerator(self.write, keys, self.made, self.retired)
 
     def _copy_with_incremented_write_count(self, key_index: int) -> TransactionGenerator:
-        """Return a copy of the generator that has counted one more write to `keys[at]`. A key that reaches
-        WRITES_PER_KEY is replaced by a new one."""
+        """Return a copy of the generator that has counted one more write to `self.keys[key_index]`.
+
+        If that key has now had WRITES_PER_KEY writes, the copy replaces it with a new key.
+        """
         one, made, retired = self.keys[key_index], self.made, self.retired
         one = _ActiveKey(one.key, one.writes + 1, one.acknowledged)
         if one.writes == WRITES_PER_KEY:

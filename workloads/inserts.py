@@ -34,7 +34,8 @@ class Inserts(Append):
 
 
 class InsertGenerator(msgspec.Struct, frozen=True):
-    """An endless generator of random transactions on short-lived keys."""
+    """An endless generator of random transactions that read and append to lists. It replaces each key with a
+    new one after WRITES_PER_KEY writes."""
 
     keys: tuple[tuple[int, int], ...]
     """The number of each key in use, and how many writes it has had."""

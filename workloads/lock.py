@@ -125,7 +125,8 @@ class LockClient:
 
 
 class HeldLock(msgspec.Struct, frozen=True):
-    """A lock that a process believes it holds, with the number of uses left."""
+    """A lock that a client process believes it holds, and how many more operations it will perform under the
+    lock before releasing it."""
 
     process: int
     key: str
@@ -136,10 +137,10 @@ class HeldLock(msgspec.Struct, frozen=True):
 
 
 class LockGenerator(msgspec.Struct, frozen=True):
-    """A generator in which each process acquires, uses and releases locks.
+    """A generator in which each process acquires a lock, writes under it, and releases it.
 
-    It is endless by default. If `own` names a lock, the generator acquires only that lock, and ends after
-    releasing it once.
+    It is endless by default. If the field `own` is set to a lock's key, the generator acquires only that
+    lock, and ends after releasing it once.
     """
 
     held: tuple[HeldLock, ...] = ()

@@ -51,7 +51,10 @@ class LongFork(Workload):
 
 
 class LongForkGenerator(msgspec.Struct, frozen=True):
-    """An endless generator that writes and reads one group of keys after another."""
+    """An endless generator of transactions that write one key of a group, or read all keys of the group.
+
+    When each key has been written once, it moves on to a new group.
+    """
 
     group: int = 0
     written: int = 0

@@ -120,10 +120,11 @@ class PermissionsClient:
 
 
 class PermissionGenerator(msgspec.Struct, frozen=True):
-    """An endless generator that creates tenants, changes their permissions, and tries accesses.
+    """An endless generator that creates tenants, changes their permissions, and tries to read and write keys
+    as their users.
 
-    A tenant is a group of users and roles with its own key prefix. The `key` of a change is the tenant's
-    number.
+    A tenant is a numbered group of users and roles with its own key prefix. An operation that changes a
+    tenant has the tenant's number as its `key`.
     """
 
     tenants: tuple[int, ...] = ()

@@ -167,8 +167,7 @@ class _ActiveKey(msgspec.Struct, frozen=True):
 def create_initial_keys(prefixes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
     """Return the keys that a run starts with, one for each key prefix in `prefixes`.
 
-    Only the last key in the result is deletable, which means that clients may delete it. The keys that
-    replace it during the run are deletable too.
+    Clients may delete only the last of these keys, and the keys that take its place later in the run.
     """
     last = len(prefixes) - 1
     return tuple(

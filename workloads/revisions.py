@@ -190,10 +190,11 @@ class WatcherState(msgspec.Struct, frozen=True):
 
 
 class OperationMix(msgspec.Struct, frozen=True):
-    """The relative frequencies of the workload's operations. The generator draws a new mix every
+    """The relative frequencies of the workload's operations. The generator switches to another mix every
     EPOCH_SECONDS.
 
-    A mix omits some kinds of operation at random, because they can hide bugs in the other kinds.
+    Each mix omits some kinds of operation at random, because one kind can hide the bugs that another would
+    trigger (swarm testing).
     """
 
     shares: Mapping[str, float] = msgspec.field(default_factory=lambda: SHARES)

@@ -34,8 +34,8 @@ WRITES = 0.35
 
 
 class Session(Workload):
-    """A workload that checks session guarantees, such as read-your-writes, and that each server's reads
-    follow one order of writes."""
+    """A workload that checks session guarantees, such as read-your-writes. It also checks that the reads from
+    each server are consistent with a single order of all writes."""
 
     name = "session"
     models = SINGLE_KEYS

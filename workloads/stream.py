@@ -135,11 +135,11 @@ class PublishGenerator(msgspec.Struct, frozen=True):
 
 
 class FinalPhaseGenerator(msgspec.Struct, frozen=True):
-    """The generator of one thread's operations in the final phase.
+    """The generator of one thread's operations in the final phase of the `stream` workload.
 
-    `readers` is a count: threads 0 to `readers - 1` read the whole stream, and the other threads only ask
-    whether the stream exists. If it exists, every thread then publishes its last messages (the operation
-    `flush`) to test its connection.
+    The first `readers` threads read the whole stream. The other threads only ask whether the stream exists.
+    If it exists, every thread then publishes a few more messages (the operation `flush`), to test that its
+    connection still gets acknowledgements.
     """
 
     readers: int
@@ -209,12 +209,12 @@ class StreamClient:
         return {"first": is_first, "last": is_last, "records": [list(one) for one in records]}
 
     async def _check_connection_for_stall(self, first: str, control: str, last: str) -> dict[str, Any]:
-        """Test whether this client's connection still gets acknowledgements, by publishing the message
-        `first`.
+        """Publish the message `first`, to test whether this client's connection still gets acknowledgements.
 
-        If repeated calls have had no acknowledgement for STALL_SECONDS, also publish the message `control` on
-        a new connection, and then the message `last` on the old one. If only the new connection gets an
-        acknowledgement, the result reports the old connection as "stalled".
+        If `first` is not acknowledged, and the first call of this method was at least STALL_SECONDS ago,
+        compare with a new connection: publish the message `control` on the new connection, and then the
+        message `last` on the old one. If only the new connection gets an acknowledgement, the result reports
+        the old connection as "stalled".
         """
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:

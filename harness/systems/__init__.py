@@ -119,7 +119,8 @@ class Options:
 
 
 def is_setting(text: str) -> bool:
-    """Return whether the text is a setting of the form "name=value", as opposed to a command."""
+    """Return whether `text` has the form "name=value". `--upgrade-to` takes either such a setting or a
+    command."""
     return re.match(r"[\w.-]+=", text) is not None
 
 
@@ -165,9 +166,10 @@ class MembershipBounds:
 
 @dataclass(frozen=True, slots=True)
 class Exemption:
-    """A fault after which a system's documentation permits the loss of acknowledged writes.
+    """An exception to a `Promise`: a fault after which the system's documentation permits the loss of
+    acknowledged writes.
 
-    Pass it to a `Promise` as `unless`, to make an exception to that promise:
+    Pass it to the `Promise` as `unless`:
 
         Promise("Writes are durable", unless=(Exemption("power cut", "Manual: fsync=off"),))
     """
@@ -358,12 +360,12 @@ class System(Protocol, metaclass=KeepsOldNames):
         return ""
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
-        """Return the current leader, or None (the default) if there is none. Faults use it to pick their
-        target.
+        """Return the current leader, or None (the default) if there is none. Faults use the result to pick
+        their target.
 
-        If the nodes disagree, prefer the leader that a majority of the responding nodes names. It is called
-        while nodes are cut off, dead or paused. The leader counts as unknown if it raises `Refused`,
-        `Indeterminate` or OSError, or takes longer than `LEADER_SECONDS`.
+        If the nodes disagree, prefer the leader that a majority of the responding nodes names. This method is
+        called even while nodes are cut off, dead or paused. If it raises `Refused`, `Indeterminate` or
+        OSError, or takes longer than `LEADER_SECONDS`, the leader counts as unknown.
         """
         return None
 
@@ -477,7 +479,8 @@ class Renamable(Reconfigurable, Protocol):
         ...
 
     def record_disk_swap(self, node: str, other: str) -> None:
-        """Record that the two nodes have swapped their disks, and therefore their names."""
+        """Record that the two nodes have swapped their disks. Each node takes the other's name, because a
+        server's name goes with its data."""
         ...
 
     async def impersonate(self, cluster: Cluster, options: Options, node: str, other: str) -> None:

@@ -57,10 +57,10 @@ class KV(Protocol):
         ...
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        """Atomically set the key to `new` if its value is `old`, and return whether it was.
+        """Atomically set the key to `new` if its value is `old`, and return whether the key was set.
 
-        An `old` of None matches a missing key. The method is optional: without it, `register` only reads and
-        writes, and the report says so.
+        An `old` of None matches a missing key. The method is optional: without it, the workload `register`
+        only reads and writes, and the report says so.
         """
         ...
 
@@ -103,9 +103,9 @@ class Watching(Protocol):
 class Revisioned(Protocol):
     """A client for the workload `revisions`. Its store keeps past versions and streams changes, as etcd does.
 
-    A revision is a positive number that identifies one write to the store. Revisions may have gaps. To
-    promise consecutive revisions, append ",dense" to `Promise.model`. A client has at most one watch at a
-    time.
+    A revision is a positive number that identifies one write to the store. Revisions may have gaps. If the
+    system promises that they have none, end `Promise.model` with ",dense". A client has at most one watch at
+    a time.
     """
 
     async def write_at_new_revision(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
@@ -230,7 +230,7 @@ class Permissions(Protocol):
         ...
 
     async def assign_role(self, user: str, role: str, is_assigned: bool) -> None:
-        """Give the role to the user, or take it away."""
+        """Give the role to the user if `is_assigned` is true, and otherwise take it away."""
         ...
 
     async def set_permission(self, role: str, prefix: str, modes: str) -> None:
@@ -482,7 +482,8 @@ class Discovering(Protocol):
     """A `KV` client with service discovery, for the workload `services`."""
 
     async def register(self, service: str, instance: str) -> None:
-        """Register an instance of the service on the client's node. It must survive the agent's restart."""
+        """Register an instance of the service on the client's node. The registration must survive a restart
+        of the node's agent."""
         ...
 
     async def deregister(self, service: str, instance: str) -> None:
@@ -490,11 +491,11 @@ class Discovering(Protocol):
         ...
 
     async def discover(self, service: str, index: int, wait: float) -> VersionedValue:
-        """Return the service's healthy instances on all nodes, with an index: a number that grows with every
-        change.
+        """Return the service's healthy instances on all nodes, together with the service's index.
 
-        Wait up to `wait` seconds for that number to exceed `index`. With an `index` of 0, return at once. A
-        system without indexes returns the index 0.
+        An index is a number that grows with every change. Wait up to `wait` seconds for the service's index
+        to exceed the argument `index`, or return at once if that argument is 0. A system without indexes
+        returns the index 0.
         """
         ...
 

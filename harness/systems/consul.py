@@ -225,11 +225,12 @@ class Consul(Proconsul):
         )
 
     def get_max_recovery_seconds(self, options: Options) -> float:
-        """Return how many seconds Consul may take to recover from a partition or a server's new address.
+        """Return how many seconds Consul may take to recover, either from a partition or from a change of a
+        server's address, whichever takes longer.
 
-        The result is the longer of the two. A server that has moved is first declared dead at its old
-        address. The other members accept the new address at the first gossip state exchange (push/pull) after
-        `DEAD_NODE_RECLAIM_TIME`. Until then, they cannot forward requests to that server if it is the leader.
+        A server whose address has changed is first declared dead at its old address. The other members accept
+        the new address at the first gossip state exchange (push/pull) after `DEAD_NODE_RECLAIM_TIME`. Until
+        then, they cannot forward requests to that server if it is the leader.
         """
         after_move = self.membership_bounds(options).detect + DEAD_NODE_RECLAIM_TIME + PUSH_PULL_INTERVAL
         return max(compute_max_leaderless_seconds(options) + RECONNECT_INTERVAL, after_move)

@@ -226,8 +226,8 @@ class ConsulKV(metaclass=KeepsOldNames):
     async def _renew_session(self, name: str) -> int | None:
         """Renew this client's Consul session for the election or semaphore `name`.
 
-        Return the leadership term that the client recorded together with the session. Return None if the
-        client has no such session, or if the session has expired.
+        Return the term in which this client won the election, or 0 if no term is known, as for a semaphore.
+        Return None if the client has no such session, or if the session has expired.
         """
         if name not in self._leases:
             return None
@@ -242,7 +242,8 @@ class ConsulKV(metaclass=KeepsOldNames):
     async def _create_election_session(self, seconds: float) -> str:
         """Create a session for a leader election, and return its ID.
 
-        For `seconds` after each renewal of the session, no other session can acquire the keys that it holds.
+        A key that this session has locked cannot be acquired by another session until `seconds` after this
+        session's last renewal.
         """
         # The session also ends if its node fails. The lock delay covers that case.
         return await self._create_session(
@@ -435,8 +436,9 @@ _RATE_LIMITED = "rate limit exceeded for operation that can only be performed by
 def check_response(answer: HttpResponse, *, resent: bool = False) -> HttpResponse:
     """Return the response if its status is 200, and otherwise raise Refused or Indeterminate.
 
-    Refused means that the error proves that the request had no effect. Set `resent` if the agent may have
-    retried the request. An earlier attempt may then have succeeded, so every error is Indeterminate.
+    Refused is raised only for errors which prove that the request had no effect. Set `resent` if the Consul
+    agent may have retried the request. An earlier attempt may then have succeeded, so every error raises
+    Indeterminate.
     """
     if answer.status == 200:
         return answer

@@ -140,8 +140,8 @@ class Etcd(System):
 
     @cached_property
     def _alternating_join_as_learner_flags(self) -> Iterator[bool]:
-        """An iterator that says whether the next new member joins as a learner. It alternates True and
-        False."""
+        """An endless iterator of True, False, True, ... Each new member takes the next value, and joins as a
+        learner if it is True."""
         return cycle((True, False))
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
@@ -227,10 +227,10 @@ class Etcd(System):
         await await_nodes(cluster, timeout, explain_not_ready)
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether all learners have been promoted and, with stale reads, every member has caught up.
+        """Try to promote the remaining learners, and return whether all members are now voters.
 
-        A member serves stale (serializable) reads before it has caught up, so a successful read does not
-        prove it.
+        If the run uses stale reads, every member must also serve a linearizable read. That proves that the
+        member has caught up, which a successful stale (serializable) read does not.
         """
         try:
             if self._learners:
@@ -433,9 +433,10 @@ class Etcd(System):
     async def _request_as_admin(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
-        """Send one request as the administrator, and return the decoded JSON response.
+        """Send `request` to the node's API method `what` as the administrator, and return the decoded JSON
+        response.
 
-        With `decoded=False`, return the raw body. A streamed response needs that.
+        Pass `decoded=False` to get the raw body instead, which is necessary for a streamed response.
         """
         gateway = GatewayConnection(
             HttpClient(cluster, node, CLIENT_PORT), self._get_auth_tokens(cluster, node)
@@ -449,7 +450,7 @@ class Etcd(System):
     def _get_auth_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
         """Return the node's cached authentication tokens, by user.
 
-        Return None if the harness did not start the cluster, because it then has no users to log in as.
+        Return None for an existing cluster that the harness did not start: the harness has no accounts there.
         """
         return None if isinstance(cluster, ClusterOfExistingNodes) else self._auth_tokens.setdefault(node, {})
 
@@ -520,7 +521,8 @@ def _convert_settings_to_flags(options: Options) -> dict[str, str]:
 def _is_fsync_disabled(options: Options) -> bool:
     """Return whether etcd runs with `unsafe-no-fsync`.
 
-    That may be a setting, or a flag or an environment variable in the `--agent` command.
+    The user can turn it on with `--setting`, or with a flag or an environment variable in the `--agent`
+    command.
     """
     words = [
         *(options.agent or ()),

@@ -36,8 +36,8 @@ class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
 class LeaderLookupRecorder:
     """Asks the system for its current leader on behalf of the nemesis.
 
-    In a simulated run it records each query, so that a replay can repeat it. `now` returns the run's time in
-    nanoseconds.
+    In a simulated run it also records each such query, so that a replay of the run can send the same queries.
+    The argument `now` is a function that returns the run's time in nanoseconds.
     """
 
     def __init__(self, now: Callable[[], int] = lambda: 0) -> None:

@@ -55,7 +55,7 @@ exit $status"""
 
 @dataclass(frozen=True, slots=True)
 class ReplicaSet:
-    """A replica set with a member on each node."""
+    """The name, port and role of a MongoDB replica set. Every node runs one member of it, on that port."""
 
     name: str
     port: int

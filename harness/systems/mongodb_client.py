@@ -93,7 +93,11 @@ class MongoKV(metaclass=KeepsOldNames):
         self._session.start_transaction(ReadConcern("snapshot"), self._write_concern, ReadPreference.PRIMARY)
 
     def commit(self) -> None:
-        """Commit, and retry as the documentation's "Transaction Error Handling" prescribes."""
+        """Commit the open transaction. While its outcome is unknown, retry the commit for up to
+        COMMIT_SECONDS.
+
+        This follows "Transaction Error Handling" in MongoDB's documentation.
+        """
         deadline = time.monotonic() + COMMIT_SECONDS
         while True:
             try:

@@ -106,8 +106,10 @@ def build_replica_set_config(options: Options) -> dict[str, Any]:
 
 
 def is_journaled(options: Options) -> bool:
-    """Return whether MongoDB acknowledges a write with write concern `majority` only after a majority has it
-    on disk."""
+    """Return whether MongoDB waits for a write to be in the on-disk journal before it acknowledges the write.
+
+    This concerns writes with the write concern `majority`, which then wait for the journals of a majority.
+    """
     is_waited_for = build_replica_set_config(options).get("writeConcernMajorityJournalDefault", True)
     words = [
         word

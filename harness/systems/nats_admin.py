@@ -193,10 +193,11 @@ class NatsAdmin:
         return await self.find_leader() == node
 
     async def _relocate_replica(self, node: str) -> None:
-        """Move one replica of the workload's stream to a server that has none. The node's own replica is
-        preferred.
+        """Move one replica of the workload's stream to a server that has none. If `node` has a replica, that
+        one is moved.
 
-        If there is no such server, lower the stream's number of replicas by one, and then restore it.
+        If every running server has a replica, lower the stream's number of replicas by one instead, and then
+        restore it.
         """
         leading = await self._require_redundant_replicas()
         peers = [str(leading.leader), *leading.followers]
@@ -235,11 +236,11 @@ class NatsAdmin:
         await self._await_caught_up_replicas(stream, count)
 
     async def _require_redundant_replicas(self) -> StreamReplica:
-        """Check that the workload's stream has at least three replicas, all up to date, and return the
-        leader's replica.
+        """Check that the workload's stream has at least three replicas, all up to date. Raises Refused if
+        not.
 
-        Raises Refused otherwise. If an interrupted resize has left the stream with fewer replicas than the
-        run configures, that number is restored first.
+        Return the stream's state as its leader reports it. An interrupted resize may have left the stream
+        with fewer replicas than configured. In that case, the configured number is restored before the check.
         """
         views = await self._fetch_replicas()
         leading = _find_leader_replica(views, _find_workload_stream(views))

@@ -192,7 +192,8 @@ def _render_block(settings: Mapping[str, str], indent: str) -> str:
 
 
 def _quote(value: str) -> str:
-    """Quote a value unless it is a number, a size, a boolean, a list or a block."""
+    """Quote a value for a NATS configuration file, unless it is a number, a size such as 1MB, a boolean, a
+    [list] or a {block}."""
     return value if re.fullmatch(r"-?\d+([KMGT]B?)?|true|false|[\[{].*", value) else json.dumps(value)
 
 

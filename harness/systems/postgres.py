@@ -189,8 +189,8 @@ class Postgres(System):
 
 
 def _build_shell_path_assignment(options: Options) -> str:
-    """Return a shell line that puts the directory of the `--agent` program first in PATH, or "" if none is
-    given.
+    """Return a shell line that puts the directory of the `--agent` program first in PATH. Return "" if
+    `--agent` names no directory.
 
     The line ensures that initdb and pg_basebackup have the same version as the server.
     """
@@ -273,9 +273,10 @@ async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: s
 async def run_query(
     cluster: Cluster, node: str, statement: str, parameters: str = "", timeout: float = _QUERY_SECONDS
 ) -> list[tuple[Any, ...]]:
-    """Return the rows of a statement on the node's server. Raises Refused, Indeterminate or TimeoutError.
+    """Run an SQL statement on the node, and return its rows. Raises Refused, Indeterminate or TimeoutError.
 
-    `parameters` has options for the session, as in "-c name=value", and not values for the statement.
+    `parameters` sets PostgreSQL parameters for the session, as in "-c name=value". It does not fill
+    placeholders in the statement.
     """
     from splitbrain.harness.systems.postgres_client import PostgresAdminSession  # its library may be missing
 

@@ -23,11 +23,11 @@ class PostgresClient(metaclass=KeepsOldNames):
     """A workload's client of PostgreSQL. It implements `KV`, `InteractiveTransactions`, `UniqueIds` and
     `Counting`.
 
-    `primary` and `near` are the libpq connection strings for writes and for reads. A transaction stays on the
-    server of its first statement.
+    Writes go to the libpq connection string `primary`, and reads go to `near`. Within a transaction, all
+    statements go to the same server as the first one.
 
-    `commit` is the value for `synchronous_commit`, or None to keep the server's. `write` selects the SQL that
-    writes a row, and `think_ms` is the longest pause inside a transaction (see `postgres_settings`).
+    `commit` is the value for `synchronous_commit`, or None for the server's default. `write` selects the SQL
+    that writes a row, and `think_ms` is the longest pause inside a transaction (see `postgres_settings`).
     """
 
     def __init__(

@@ -73,11 +73,12 @@ class AcknowledgementTracker:
             self._answered.set()
 
     async def collect_acknowledgements(self, wait: float) -> Sequence[Record]:
-        """Return the acknowledgements that have arrived since the last call.
+        """Wait up to `wait` seconds for acknowledgements, and return all that have arrived since the last
+        call.
 
-        This first waits up to `wait` seconds, until the server has responded to all messages that were sent
-        since the last call. If no message was sent and no acknowledgement has arrived since then, it waits
-        for all older pending messages instead.
+        The wait ends early once the server has responded to every message sent since the last call. If
+        nothing was sent or acknowledged since the last call, the method waits for the older pending messages
+        instead.
         """
         if self.pending and not self._acknowledged and not self._has_sent:
             self._awaited.update(self.pending)

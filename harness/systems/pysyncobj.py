@@ -137,7 +137,7 @@ class PySyncObj(System):
     async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wipe the node's disk, and mark the node as replaced.
 
-        When a marked node starts, it has its peers remove it from the cluster and add it back as a new
+        At its next start, the node asks its peers to remove it from the cluster and to add it back as a new
         member.
         """
         await cluster.write(node, "replaced", b"")

@@ -291,7 +291,10 @@ async def _has_node_finished_recovering(cluster: Cluster, options: Options, node
 
 
 async def _sync_queue_metadata_to_disk(cluster: Cluster, node: str) -> None:
-    """Sync the files by which a broker finds its quorum queues. See docs/found/rabbitmq-queue-config.md."""
+    """Sync to disk the metadata files that a broker needs to find its quorum queues after a restart.
+
+    See docs/found/rabbitmq-queue-config.md.
+    """
     await _run_erlang_setup_step(cluster, node, _SYNC_TABLES, "the queues' names are not synced")
     (
         await cluster.run(

@@ -102,8 +102,11 @@ def connect(address: str, is_stream: bool) -> RabbitClient:
 
 @contextmanager
 def translate_errors(otherwise: type[Exception]) -> Iterator[None]:
-    """Convert pika's exceptions in the block: Refused for an unroutable message, and `otherwise` for the
-    rest."""
+    """Convert the exceptions that the pika library raises in the block.
+
+    An unroutable message raises Refused. Any other AMQP or socket error raises the exception class
+    `otherwise`.
+    """
     from pika.exceptions import AMQPError, UnroutableError
 
     try:

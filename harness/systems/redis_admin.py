@@ -97,7 +97,8 @@ def format_settings_as_flags(settings: Mapping[str, str]) -> list[str]:
 def check_setting_with_server(program: tuple[str, ...], name: str, value: str) -> str | None:
     """Run the server program with one setting, and return an error message if it rejects the setting.
 
-    Return None if it accepts the setting, or would check it only later in its startup.
+    Return None otherwise. The server exits right after it has parsed its arguments, so errors that it would
+    find later in its startup are not detected.
     """
     # The server reads its arguments in order, so the invalid port at the end keeps it from starting.
     command = [*program, *format_settings_as_flags({name: value}), "--port", "none"]

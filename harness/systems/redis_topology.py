@@ -190,7 +190,7 @@ class SlotMigrator:
                 self._confirmed.add(slot)
 
     def abandon_unconfirmed_migrations(self) -> None:
-        """Stop checking the slot migrations whose result not all nodes have seen yet.
+        """Exclude from checking every slot migration whose new owner is not yet confirmed by all nodes.
 
         Call this method when a node's disk is wiped, because that disk may have held the only record of such
         a migration.
@@ -204,9 +204,9 @@ class SlotMigrator:
 
         `view` is the cluster as `node` sees it, and `names` maps addresses to node names.
 
-        The harness fails the run if these entries differ between nodes. An unowned slot or a reverted
-        migration must fail the run even if all nodes agree on it. The key of such an entry therefore includes
-        the node's name, so that it never matches another node's.
+        The harness compares the results of all nodes, and fails the run if they differ. An unowned slot or a
+        reverted migration must fail the run even if all nodes agree on it. For those two errors, the
+        dictionary key includes the name of `node`, which makes the results differ.
         """
         members = view.list_slot_owners()
         owners = [names.get(one.address, one.id) if one else "no node" for one in members]
@@ -226,7 +226,7 @@ class SlotMigrator:
 
 
 async def _send_ignoring_errors(cluster: Cluster, nodes: Sequence[str], *command: object) -> None:
-    """Send the command to the nodes, and ignore those that fail."""
+    """Send the command to each of the nodes, and ignore any errors."""
 
     async def send_to_node(node: str) -> None:
         with suppress(Refused, Indeterminate):

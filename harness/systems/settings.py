@@ -14,7 +14,7 @@ allowance for systems that document eventual consistency without a bound."""
 def list_options_before_and_after_upgrade(options: Options) -> Sequence[Options]:
     """Return the run's options and, if the run has an upgrade, also the options after the upgrade.
 
-    A promise holds only if it holds under both.
+    An adapter may promise a guarantee only if the system gives it with each of the returned options.
     """
     return (options, options.apply_upgrade()) if options.upgrade_to else (options,)
 

@@ -259,8 +259,8 @@ async def _open_admin_client(cluster: Cluster, node: str) -> AsyncIterator[Any]:
 async def _demote_and_promote_node(cluster: Cluster, options: Options, node: str) -> None:
     """Demote the node to an observer, and then promote it to a voter again.
 
-    A fault may prevent the promotion, which leaves a valid ensemble with one voter less. So if the ensemble
-    already has an observer, promote that observer instead, and demote no node.
+    If a fault prevented the promotion in an earlier call, the ensemble is still valid, but has an observer in
+    place of one voter. In that case, only promote that observer, and demote no node.
     """
     async with _open_admin_client(cluster, node) as admin:
         roles, version = await admin.read_members()
@@ -283,7 +283,7 @@ async def _ensure_server_role(
     """Reconfigure the ensemble so that the node has `role`, or remove the node if `role` is None. Retry until
     that succeeds.
 
-    If `may_add` is false, a node that is not a member is left out of the ensemble.
+    If the node is not a member and `may_add` is false, do nothing.
     """
     member = _get_server_id(options, node)
     change = (_format_server_config_line(cluster, options, node, role), None) if role else (None, str(member))

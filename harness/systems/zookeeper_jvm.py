@@ -56,10 +56,12 @@ def build_java_command(options: Options) -> list[str]:
 
 
 def build_java_launch_script(options: Options, *arguments: str) -> str:
-    """Return a shell script that runs Java with `arguments`, which name a class and its arguments.
+    """Return a shell script that runs Java. `arguments` has the main class, followed by that class's
+    arguments.
 
-    The script uses the class data sharing archive, which speeds up the JVM's start, if the node can see one.
-    Otherwise it makes the JVM list the classes that it loads, so that `create_class_archive` can build one.
+    If a class data sharing archive exists on the node, the script uses it to speed up the JVM's start.
+    Otherwise the script makes the JVM list the classes that it loads, so that `create_class_archive` can
+    build the archive.
     """
     archive = shlex.quote(str(_get_class_archive_path(options)))
     fallback = f"-XX:DumpLoadedClassList={_CLASS_LIST}"
@@ -70,10 +72,11 @@ def build_java_launch_script(options: Options, *arguments: str) -> str:
 
 
 async def create_class_archive(cluster: Cluster, options: Options, node: str) -> None:
-    """Archive the classes that the node's server has loaded, so that later starts need not parse them.
+    """Create a JVM class data sharing archive of the classes that the node's server has loaded, to speed up
+    later starts.
 
-    The archive goes into the user's cache directory. Nothing happens if it exists, if the node has its own
-    file system, or if the JVM cannot create one.
+    The archive goes into the user's cache directory. Nothing happens if the archive exists already, if the
+    node does not share this machine's file system, or if the JVM cannot create an archive.
     """
     archive = _get_class_archive_path(options)
     if archive.exists() or not _list_jars(tuple(_get_java_command(options))):

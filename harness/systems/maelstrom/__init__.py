@@ -32,8 +32,10 @@ ELECTION_SECONDS = 5.0
 
 
 class Maelstrom(System):
-    """A cluster that runs one program on each node. It implements `ProtocolTraceSource` and
-    `MayRejectReadinessProbes`."""
+    """The adapter for a program that speaks Maelstrom's protocol. Each node runs one copy of the program.
+
+    The adapter implements `ProtocolTraceSource` and `MayRejectReadinessProbes`.
+    """
 
     name = "maelstrom"
     settings = Settings.__struct_fields__
@@ -109,10 +111,11 @@ class Maelstrom(System):
             ) from error
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
-        """Return whether a node counts as serving although it returned `error` to the harness's probe.
+        """Return whether a node counts as serving although it returned `error` to the harness's readiness
+        probe.
 
-        The probe reads a key that was never written. Maelstrom itself sends no probes, so a correct program
-        may return an error.
+        The probe reads a key that was never written. Programs written for Maelstrom do not expect such a
+        probe, so even a correct program may answer it with an error.
         """
         found = re.match(r"error (\w+):", error)
         if found is None:

@@ -40,7 +40,8 @@ FIRST_N0 = "add --setting=first=n0"
 
 @dataclass
 class _ProcessState:
-    """The hub's state for one process of a node's program. A restart of the node creates a new instance."""
+    """The state that `RelayHub` keeps about one node's running program. It is replaced when the node
+    restarts."""
 
     writer: asyncio.StreamWriter | None = None
     ready: bool = False
@@ -51,9 +52,9 @@ class _ProcessState:
 
 
 class RelayHub:
-    """The harness's end of the connections to the relays, the processes that wrap each node's program.
+    """The harness's connections to all nodes. Each leads to a relay: the process that wraps a node's program.
 
-    It sends the clients' requests, and receives the replies.
+    The hub sends the clients' requests to the relays, and receives the replies.
     """
 
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
@@ -235,9 +236,9 @@ class RelayHub:
     def explain_start_failure(self, failure: str) -> str:
         """Return the error message to show for a program that exited or hung before it was ready.
 
-        If a program has violated Maelstrom's protocol, the message describes that violation. Otherwise it is
-        the text `failure`. If the first node's ID is not n0, a hint is added, because some programs assume
-        that it is.
+        If a program has violated Maelstrom's protocol, return the description of that violation. Otherwise
+        return `failure`. Some programs assume that node IDs start at n0, so if this run's IDs start at n1,
+        add a hint about that.
         """
         if self._mistake or self.settings.first == "n0":
             return self._mistake or failure

@@ -35,7 +35,11 @@ class RelayMessageReport(msgspec.Struct):
 
 @dataclass(slots=True)
 class RelayClock:
-    """An estimate of the clock of one node's relay process. Add `offset` seconds to get the hub's time."""
+    """An estimate of the offset between the clock of one node's relay process and the clock of the
+    `RelayHub`.
+
+    A timestamp of the relay plus `offset` seconds is the hub's time.
+    """
 
     offset: float = math.inf
 

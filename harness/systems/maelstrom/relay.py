@@ -72,8 +72,8 @@ class _OutputLimitExceeded(Exception):
 
 
 class NodeMessageProxy:
-    """A wrapper around one node's program. It carries messages between the network and its stdin and
-    stdout."""
+    """The relay that wraps one node's program. It sends the messages that the program prints to the network,
+    and writes incoming messages to the program's stdin."""
 
     def __init__(self, node: str, addresses: dict[str, str], program: asyncio.subprocess.Process) -> None:
         self._node, self._addresses, self._program = node, addresses, program

@@ -84,8 +84,10 @@ def _compute_reply_and_new_value(body: _Fields, value: Any) -> tuple[_Fields, An
 
 
 def _to_canonical_json(value: Any) -> str:
-    """Serialize a JSON value so that equal values give equal strings. Unlike in Python, `true` does not equal
-    1."""
+    """Serialize a JSON value so that equal values give equal strings.
+
+    Compare these strings rather than the Python values, because in Python `True == 1`.
+    """
     return json.dumps(value, sort_keys=True)
 
 
@@ -121,9 +123,10 @@ class _LinearizableStore:
 class _SequentialStore(_LinearizableStore):
     """A sequentially consistent key-value store.
 
-    Each request first runs on a random recent state, but never on an older one than its node saw before. If
-    the request would change a value, it runs again on the newest state. A failed cas, or a write of the same
-    value, changes nothing, so the node's view stays stale.
+    Each request is first evaluated on a randomly chosen recent state, which is never older than the state
+    that the requesting node last saw. If the request would change a value there, it is executed on the newest
+    state instead. A failed cas, or a write of the existing value, changes nothing, so the node does not
+    advance to the newest state.
     """
 
     def __init__(self) -> None:
