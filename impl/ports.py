@@ -86,8 +86,8 @@ class Disk(Protocol):
 
 
 def validate_file_name(name: str) -> None:
-    """Raise ValueError if `name` is not valid on a `Disk`, such as a hidden file or a path that escapes
-    it."""
+    """Raise ValueError if `name` is not a valid file name for a `Disk`. For example, hidden files and paths
+    outside the disk's directory are invalid."""
     parts = name.split("/")
     if len(parts) > 2 or not all(part and not part.startswith(".") for part in parts):
         raise ValueError(

@@ -77,7 +77,7 @@ class AgentRunner:
 
     @staticmethod
     def watch() -> ClusterInvariantChecker:
-        """Return the invariant checker that a simulator uses for all agents of a cluster."""
+        """Return a new invariant checker. The simulator uses one checker for all agents of a cluster."""
         from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
         return ClusterInvariantChecker()
@@ -142,7 +142,7 @@ class AgentRunner:
     async def reload_config(self) -> Sequence[str]:
         """Reload the configuration files, and return the changed keys that need a restart.
 
-        Raises RequestFailed, with the configuration unchanged.
+        If reloading fails, raise RequestFailed and keep the old configuration.
         """
         agent = self.agent
         assert agent is not None

@@ -45,7 +45,7 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Check(msgspec.Struct, frozen=True, array_like=True):
-    """A check and its latest result."""
+    """A health check of a node or service, with its latest result."""
 
     node: str
     id: str
@@ -66,7 +66,7 @@ class Check(msgspec.Struct, frozen=True, array_like=True):
 
 
 class CheckSpec(msgspec.Struct, frozen=True):
-    """The definition of a check that an agent runs."""
+    """The definition of a health check that an agent runs."""
 
     id: str
     name: str
@@ -111,7 +111,8 @@ class NodeCoordinate(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Event(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A user event, as gossip carries it. Consul's agents use the same fields."""
+    """A user event (as fired by `consul event`), in the form in which it is gossiped. The fields are the same
+    as Consul's."""
 
     id: str = msgspec.field(name="ID")
     name: str = msgspec.field(name="n")

@@ -146,7 +146,7 @@ class ServerContext(Protocol):
     def find_server_address(self, server: str) -> Address | None: ...
 
     def fire_event(self, name: str, payload: bytes) -> None:
-        """Send a user event to all members of the gossip pool. Raises TooLarge."""
+        """Send a user event to all members of the gossip pool. Raises PayloadTooLarge."""
         ...
 
     @property
@@ -156,8 +156,8 @@ class ServerContext(Protocol):
 
     @property
     def gossip(self) -> Gossip:
-        """The gossip core in which to look up servers: that of the WAN pool, or of the LAN pool if there is
-        no WAN pool."""
+        """The gossip state in which to look up other servers. It belongs to the WAN pool if this server has
+        one, and to the LAN pool otherwise."""
         ...
 
     def list_other_datacenters(self) -> Sequence[str]:
@@ -205,7 +205,7 @@ def has_side_effects(request: Request[Any]) -> bool:
 
 
 class Reply(msgspec.Struct, Generic[Result_co], frozen=True):
-    """The result of a request, with the index and staleness of a query's result."""
+    """The response to a request: its result and, for a query, the result's index and how stale it may be."""
 
     result: Result_co
     index: int = 0

@@ -40,8 +40,10 @@ Resource = NamedResource | PlainResource
 
 
 class _ConsulRuleTypeAndFieldName(NamedTuple):
-    """The names of a rule's Go type and of its name field in Consul, needed to reproduce Consul's error
-    messages."""
+    """The names of Consul's Go struct for one kind of rule (`kind`) and of that struct's name field (`name`).
+
+    Consul's error messages print both, and proconsul reproduces those messages.
+    """
 
     kind: str
     name: str

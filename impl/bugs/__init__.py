@@ -44,7 +44,7 @@ def list_bugs() -> dict[str, Any]:
 
 
 def find_bug_class(name: str) -> Any | None:
-    """Return the class of the bug with this present or earlier name, or None if there is no such bug."""
+    """Return the class of the bug `name`, or None if there is no such bug. A bug's former names work too."""
     return list_bugs().get(NEW_BUG_NAMES.get(name, name))
 
 

@@ -227,10 +227,10 @@ class _DnsLookup:
         self._datacenter = agent.config.datacenter
 
     def _find_matching_domain(self, name: Name) -> Name:
-        """Return the configured domain that `name` belongs to.
+        """Return the configured DNS domain that `name` belongs to.
 
-        This is the primary domain, unless `name` is under the alternative domain (the setting `alt_domain`)
-        and not under the primary one.
+        If `name` is only under the alternative domain (the setting `alt_domain`), return that domain.
+        Otherwise return the primary domain.
         """
         domain = dns.name.from_text(self._config.domain)
         if self._config.alt_domain and not name.is_subdomain(domain):
@@ -459,7 +459,7 @@ class _DnsLookup:
 
 
 def _parse_service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
-    """Return the service and the tag that the labels of a DNS name give.
+    """Parse the labels of a DNS name into (service, tag).
 
     `v1.web` and `_web._v1` (RFC 2782) both give ("web", "v1"). In the first form the tag may contain dots.
     `_web._tcp` has no tag.
@@ -471,7 +471,7 @@ def _parse_service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
 
 
 def _parse_prepared_query_name(labels: Sequence[str]) -> str:
-    """Return the name of the prepared query that the labels of a DNS name give.
+    """Parse the labels of a DNS name into the name of a prepared query.
 
     `geo.db` gives "geo.db", and `_geo._tcp` (RFC 2782) gives "geo".
     """

@@ -75,7 +75,8 @@ def exceeds_max_nesting(value: Any) -> bool:
 
 
 def _set_or_extend_key(into: dict[str, Any], key: str, value: Any) -> None:
-    """Set `into[key]` to `value`, or extend it if both the existing value and `value` are lists.
+    """Set `into[key]` to `value`. If the key already holds a list and `value` is a list, extend the existing
+    list instead.
 
     Raises ValueError if the key exists and only one of the two values is a list.
     """

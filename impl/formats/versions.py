@@ -32,10 +32,10 @@ def to_versioned_dict(content: msgspec.Struct, version: int) -> dict[str, Any]:
 
 
 def read_version(data: bytes | memoryview, decode: Callable[..., Any]) -> int:
-    """Return the format version of `data`, an encoded map with a `version` field. Other fields are ignored.
+    """Return the `version` field of the encoded map `data`, ignoring all other fields.
 
-    `decode` is the msgspec function that decodes `data`. Returns 1 if the data has no readable version. The
-    decoder for version 1 then either accepts the data or reports that it is damaged.
+    `decode` is the msgspec function that decodes `data`. If no version can be read, return 1, and leave it to
+    the decoder for version 1 to accept the data or report it as damaged.
     """
     try:
         versioned: _VersionField = decode(data, type=_VersionField)

@@ -44,11 +44,13 @@ class SendDatagram(msgspec.Struct, frozen=True):
 
 
 class OpenStream(msgspec.Struct, frozen=True):
-    """A request to connect to `to`, write `request`, read one reply with a `StreamReader`, and close.
+    """A request to make one TCP exchange: connect to `to`, write `request`, read one reply with a
+    `StreamReader`, and close.
 
-    The caller of `Gossip.take_effects` must report the outcome exactly once. It passes the reply to
-    `Gossip.on_stream_reply`. It calls `Gossip.on_stream_failed` instead after an error, after an incomplete
-    reply, or when `timeout_ns` has passed since it took this effect.
+    The code that runs this effect must report the outcome exactly once. On success, it passes the reply to
+    `Gossip.on_stream_reply`. After an error, an incomplete reply or a timeout, it calls
+    `Gossip.on_stream_failed`. `timeout_ns` counts from the moment when `Gossip.take_effects` returned the
+    effect.
     """
 
     token: int
@@ -110,7 +112,8 @@ class JoinFinished(msgspec.Struct, frozen=True):
 
 
 class LeaveFinished(msgspec.Struct, frozen=True):
-    """A notification that this agent's leave has had time to spread. It may close its sockets and stop."""
+    """A notification that this agent has left the pool, and has waited for the announcement to spread. The
+    agent may now close its sockets and stop."""
 
 
 class LogWarning(msgspec.Struct, frozen=True):

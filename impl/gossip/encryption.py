@@ -103,7 +103,7 @@ class Keyring:
         raise MalformedMessage("no installed key can decrypt it")
 
     def encrypt_stream(self, message: bytes) -> bytes:
-        """Encrypt a stream's message, and prefix it with its type and length."""
+        """Encrypt `message` for sending over TCP, and prefix the result with its type and length."""
         header = bytes((MessageKind.ENCRYPT,)) + (len(message) + OVERHEAD_BYTES).to_bytes(4, "big")
         return header + self.encrypt(message, header)
 

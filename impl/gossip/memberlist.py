@@ -109,8 +109,11 @@ class Memberlist(Swim):
 
     @property
     def pending_stream_tokens(self) -> Collection[int]:
-        """The `OpenStream.token` of each outgoing TCP exchange whose outcome the caller has yet to report
-        with `on_stream_reply` or `on_stream_failed`."""
+        """The tokens (`OpenStream.token`) of the outgoing TCP exchanges that are still pending.
+
+        An exchange is pending until the caller reports its outcome with `on_stream_reply` or
+        `on_stream_failed`.
+        """
         return self._streams.keys()
 
     def take_effects(self) -> list[Effect]:
@@ -220,7 +223,8 @@ class Memberlist(Swim):
         return b""
 
     def _on_direct_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
-        """Handle a member's direct ack, with its round-trip time and its payload."""
+        """Handle the ack of the member `name` to a direct ping from this node. It does nothing here; Serf
+        overrides this hook to update its network coordinates."""
 
     def _has_broadcasts(self) -> bool:
         """Return whether any broadcast is queued."""
@@ -383,12 +387,12 @@ class Memberlist(Swim):
         )
 
     def _declare_member_dead_if_replaced(self, update: wire.Alive | wire.NodeState) -> None:
-        """Declare a known member dead if `update` shows that a new node has replaced it.
+        """Declare a known member dead if a new node has taken over its name and address.
 
-        `update` is an alive update that this node rejected. It shows a replacement if it has the member's
-        name and address but different metadata. The old record is then obsolete. It may even be the cause of
-        the rejection, for example when two nodes have swapped disks. An update from another address says
-        nothing about the known member.
+        `update` is an alive update that this node rejected. If it has a member's name and address but
+        different metadata, that member has been replaced and its record is obsolete. The obsolete record may
+        even have caused the rejection, for example when two nodes have swapped disks. An update from another
+        address is ignored, because it says nothing about the known member.
         """
         name = update.node if isinstance(update, wire.Alive) else update.name
         known = self._table.get(name)
@@ -467,7 +471,8 @@ class Memberlist(Swim):
     # --- outgoing packets
 
     def _send(self, to: Address, message: bytes, node: Node | None) -> None:
-        """Send `message` to the address `to` in a datagram, and fill the rest with queued broadcasts.
+        """Send `message` to the address `to` in a datagram, and fill the datagram's remaining space with
+        queued broadcasts.
 
         `node` is the member at that address, or None if it is unknown.
         """
@@ -508,8 +513,10 @@ class Memberlist(Swim):
             self._send_compound_packet(node.address, parts, node)
 
     def _restart_gossip_timer(self, since_ns: int) -> None:
-        """Restart the stopped gossip timer. It next fires a whole number of gossip intervals after
-        `since_ns`, the time at which it last fired."""
+        """Restart the gossip timer, which stopped at `since_ns` because there was nothing to send.
+
+        The timer keeps its old schedule: it next fires at `since_ns` plus a multiple of the gossip interval.
+        """
         interval_ns = self.config.gossip_interval_ns
         due_ns = since_ns + ((self._now - since_ns) // interval_ns + 1) * interval_ns
         self._timers.call_at(due_ns, self._on_gossip_timer)

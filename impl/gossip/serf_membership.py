@@ -182,8 +182,8 @@ class SerfMembership(Memberlist):
             self._start_push_pull(address, join=True, done=partial(self._on_join_done, joining, address))
 
     def leave(self, now_ns: int) -> None:
-        """Leave gracefully: broadcast a leave intent, then this agent's death, and wait for both to
-        propagate.
+        """Leave the pool gracefully. Broadcast Serf's leave intent, then memberlist's dead update about this
+        agent, and wait for both to propagate.
 
         `LeaveFinished` follows within 2 × `broadcast_timeout_ns` + `leave_propagate_delay_ns`, or at once if
         no other member is alive. Further calls do nothing. To rejoin, create a new `Gossip`.

@@ -111,9 +111,9 @@ class StreamReader:
         return self._header
 
     def _read_trailing_bytes(self, name: str, field: str) -> bytes | None:
-        """Return the raw bytes at the end of the message, or None if they have not all arrived.
+        """Return the payload that follows the message's msgpack header, or None if it is still incomplete.
 
-        Their length is in the header field named `field`. `name` is the message's name in error messages.
+        `field` is the header field that holds the payload's length. `name` names the message in errors.
         """
         header = self._read_header(name)
         if header is None:

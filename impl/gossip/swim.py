@@ -114,7 +114,8 @@ class Swim:
         """Handle a member that has died or left."""
 
     def _on_leave_broadcast_done(self) -> None:
-        """Handle the last retransmission of this node's announcement that it left."""
+        """Handle the end of the broadcast that announces that this node has left the pool. Subclasses
+        override this hook."""
 
     # --- membership updates
 
@@ -279,11 +280,11 @@ class Swim:
         self._on_member_dead_or_left(node)
 
     def _handle_accusation_against_self(self, update: Suspect | Dead) -> None:
-        """Refute an update that calls this node suspect or dead, unless this node is leaving.
+        """Refute an update that declares this node suspect or dead. Do nothing if this node is leaving.
 
-        An update with a slightly older incarnation has already been refuted, and is ignored. An update that
-        is more than `INCARNATION_STEP_MAX` incarnations old is refuted again. Peers accept an increase of at
-        most that size per refutation, so they need several refutations to catch up.
+        An update that is 1 to `INCARNATION_STEP_MAX` incarnations behind this node has already been refuted,
+        and is ignored. An even older update is refuted again: peers raise their record of an incarnation by
+        at most `INCARNATION_STEP_MAX` at a time, so they need several refutations to catch up.
         """
         ahead = self._me.incarnation - update.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:
@@ -355,8 +356,8 @@ class Swim:
     def _merge_dead_member_state(self, state: NodeState) -> None:
         """Suspect a member that a peer's push/pull lists as dead, instead of declaring it dead.
 
-        After a partition heals, the peer may wrongly consider all members on this side dead (rule 5 of this
-        module).
+        The peer may be wrong: just after a partition heals, it may still list every member that it could not
+        reach as dead (rule 5 of this module).
         """
         self._handle_suspect_update(Suspect(state.incarnation, state.name, self.name))
 

@@ -116,8 +116,11 @@ class NodeTable:
         self._live = len(self._order)
 
     def get_mutable(self, node: Node) -> Node:
-        """Return a version of `node` that may be modified. If other tables share the record, replace it
-        with a private copy first, which takes time linear in the table's size."""
+        """Return this table's record of `node` in a form that the caller may modify.
+
+        If other tables share the record, it is first replaced with a private copy. That takes time linear in
+        the table's size.
+        """
         own = self._by_name.get_mutable(node.name)
         if own is not node:
             self._order[self._order.index(node)] = own

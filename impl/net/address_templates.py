@@ -94,8 +94,8 @@ _SORT_KEYS: dict[str, Callable[[Interface], Any]] = {
 def expand_templates(text: str, machine: Sequence[Interface] | None = None) -> str:
     """Replace each template in `text`, such as `{{ GetPrivateIP }}`, with the addresses that it selects.
 
-    A template may select none. `machine` lists the interfaces to choose from, by default those of this
-    machine. Raises ValueError.
+    A template that selects no address is not an error. `machine` lists the network interfaces to choose from,
+    by default those of this machine. Raises ValueError.
     """
     if "{{" not in text:
         return text

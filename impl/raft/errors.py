@@ -19,8 +19,11 @@ class MisdirectedMessage(RaftError):
 
 
 class EraMismatch(MisdirectedMessage):
-    """A message came from another era: its sender has been through different manual recoveries (`peers.json`)
-    than this server. Drop the message and warn the operator."""
+    """An error for a message whose sender has not been through the same manual recoveries (`peers.json`) as
+    this server. Each recovery starts a new range of terms, called an era.
+
+    Drop the message and warn the operator.
+    """
 
 
 class ProposalRefused(RaftError):

@@ -85,14 +85,12 @@ class HeartbeatMixin(ReplicationMixin):
         return late_ns if late_ns >= self._config.heartbeat_interval_ns else 0
 
     def _shift_contact_times_after_pause(self, pause_ns: int) -> None:
-        """Add `pause_ns` to the time of each follower's last contact, after this leader's process was paused.
+        """Keep a pause of this leader's process from counting as silence of its followers, which would make
+        the leader step down. To do so, add `pause_ns` to each follower's last contact time.
 
-        Without this, the followers would seem to have been silent during the pause, and the leader would step
-        down.
-
-        The times change only if a quorum has answered a message sent within the heartbeat timeout. That
-        proves that no other leader has been elected. A partitioned leader therefore steps down after that
-        timeout, however often it pauses.
+        Do nothing unless a quorum has answered a message sent within the heartbeat timeout, which proves that
+        no other leader has been elected. A partitioned leader therefore steps down after that timeout,
+        however often it pauses.
         """
         sent = [progress.lease_ns for progress in self._voting_progress]
         if (

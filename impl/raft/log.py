@@ -125,10 +125,11 @@ class Log:
         self._mark_entries_unpersisted_after(first - 1)
 
     def reset_to_snapshot(self, index: int, term: int, common_index: int) -> None:
-        """Discard all entries, and continue after a snapshot that ends at `index` and `term`.
+        """Discard all entries, and make the log continue after a snapshot whose last entry has `index` and
+        `term`.
 
-        `common_index` is the index up to which the old log is known to agree with the snapshot. Only entries
-        up to that index still count as being on disk.
+        The old log is known to match the snapshot up to `common_index`. Until the snapshot is synced, the log
+        counts as being on disk only up to that index at most.
         """
         self._entries.clear()
         self.size = 0
@@ -176,8 +177,8 @@ class Log:
         return self.base_index + bisect_right(self._entries, term, 0, position, key=_get_entry_term)
 
     def take_unpersisted_entries(self, batch: int) -> tuple[Entry, ...]:
-        """Return the entries not yet passed to storage, and record that the `Effects` numbered `batch`
-        will write them."""
+        """Return the entries that have not been passed to storage yet, and record that they belong to the
+        write batch numbered `batch` (`Effects.batch`)."""
         entries = self.slice(self.persisted_index + 1, self.last_index)
         self.persisted_index = self.last_index
         self._syncing.append((batch, self.last_index))

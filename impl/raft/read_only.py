@@ -49,12 +49,13 @@ class ReadOnlyQueryMixin(RaftState):
         )
 
     def is_lease_valid(self, now_ns: int) -> bool:
-        """Return whether a read may be served from the applied state without a round trip (thesis 6.4.1).
+        """Return whether this server holds the leader lease, which lets it serve a read from its applied
+        state without contacting a quorum (thesis 6.4.1).
 
-        No other leader exists while a quorum has answered a message sent within the leader lease timeout. A
-        follower that rejects entries because its log differs counts too: it has heard the leader and stays
-        out of elections (4.2.3), even after a power cut. A server that rejects the term does not count; see
-        `_reject_stale_term`.
+        The lease requires that a quorum has answered a message sent within the leader lease timeout. No other
+        leader can exist during that time. A rejection for a log mismatch counts as an answer, because that
+        follower has heard the leader and stays out of elections (4.2.3), even after a power cut. A rejection
+        for a stale term does not count; see `_reject_stale_term`.
 
         A new leader has all committed entries but may not have applied them. Its lease is therefore valid
         only after it has applied an entry of its own term (6.4, steps 1 and 4).

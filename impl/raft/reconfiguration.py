@@ -17,11 +17,11 @@ class ReconfigurationMixin(ReplicationMixin):
     """The methods of `Raft` that bootstrap a cluster and change its membership."""
 
     def bootstrap(self, configuration: Configuration) -> None:
-        """Give a new cluster its first configuration, which must be equal on all servers that bootstrap.
+        """Give a new cluster its first configuration. All servers that bootstrap must pass the same one.
 
         The configuration always becomes entry 1 with term 1, even if this server has already voted in a later
-        term. The entry therefore equals the first entry of any leader. Raises ConfigurationChangeRefused if
-        this server already has a log, or if the configuration has no voter.
+        term. That way, this server's first entry matches the first entry of any leader. Raises
+        ConfigurationChangeRefused if this server already has a log, or if the configuration has no voter.
         """
         if self._log.last_index:
             raise ConfigurationChangeRefused(

@@ -44,12 +44,14 @@ class TermMixin(RaftState):
         return (is_new and not is_answer) or message.source in self._recovered
 
     def _maybe_adopt_higher_term(self, message: Message) -> bool:
-        """Become a follower in the higher term of `message`, and return whether the message should be
-        processed further.
+        """Handle a message whose term is higher than this server's, and return whether to process it further.
 
-        There are two exceptions, which leave the term unchanged. A pre-vote request or a granted pre-vote is
-        still processed. A vote request is dropped while a leader is active, unless it is part of a leadership
-        transfer.
+        Normally this server becomes a follower in that term, and the result is True. The term stays unchanged
+        in two cases:
+
+        - For a pre-vote request or a granted pre-vote, the result is True.
+        - For a vote request while a leader is active, the result is False. This does not apply to the
+          vote requests of a leadership transfer.
         """
         match message:
             case RequestPreVote() | PreVoteReply(granted=True):
@@ -62,9 +64,8 @@ class TermMixin(RaftState):
     def _reject_stale_term(self, message: AppendEntries | InstallSnapshot) -> None:
         """Reject a message from the leader of an earlier term, and tell that leader the current term.
 
-        By the time the rejection arrives, the same server may have won the current term. The rejection
-        therefore has no heartbeat round, send time or index, so that it cannot be mistaken for a response to
-        one of that server's new messages.
+        The rejection carries no heartbeat round, send time or index. Before it arrives, the old leader may be
+        elected again in the current term, and must not mistake it for a response to one of its new messages.
         """
         self._send_now.append(AppendReply(self.id, message.source, self.term, rejected=True, index=0))
 

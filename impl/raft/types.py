@@ -45,9 +45,9 @@ class HardState(msgspec.Struct, frozen=True, gc=False):
 class RestoredState:
     """The persistent state that storage read from disk at startup.
 
-    `entries` are contiguous. They may begin anywhere up to one past the snapshot's index (or at 1 without a
-    snapshot). Entries that conflict with the snapshot or end before it are ignored. They remain after a crash
-    between installing a snapshot and dropping the old log.
+    `entries` have consecutive indexes. The first index is at most one past the snapshot's index, or 1 if
+    there is no snapshot. Raft ignores the entries if they conflict with the snapshot or end before it. Such
+    entries are left over when a server crashes after installing a snapshot but before dropping its old log.
     """
 
     hard_state: HardState = field(default_factory=HardState)

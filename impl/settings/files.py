@@ -177,7 +177,8 @@ def _unwrap_single_element(value: Any) -> Any:
 
 
 def _coerce_value(key: KeyDefinition, value: Any) -> Any:
-    """Coerce a value to the form that its key expects, where that is possible."""
+    """Convert a parsed `value` to the type of the configuration key `key`, for example 3.0 to 3, or one block
+    to a list of blocks. A value that needs or allows no conversion is returned unchanged."""
     if key.kind is ValueType.OBJECTS:
         return hcl.unwrap_blocks(list(value) if isinstance(value, list) else [value])
     if key.kind in (ValueType.OBJECT, ValueType.NAMED):

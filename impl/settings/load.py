@@ -128,7 +128,7 @@ class _SettingsReader:
         return found[0]
 
     def get_listen_addresses(self, key: str, default: tuple[str, ...]) -> tuple[str, ...]:
-        """Return the local addresses to listen on that the setting `key` lists, or `default` if it is unset.
+        """Return the addresses to listen on from the setting `key`, or `default` if it is unset.
 
         The setting is a space-separated list, and may contain templates. If it yields no address, the result
         is `default`, as in Consul. There are two exceptions: an empty `bind_addr` raises BrokenConfig, and an
@@ -205,7 +205,8 @@ def build_agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
 def _build_config(
     settings: Settings, *, dev: bool, warnings: list[str] | None = None
 ) -> tuple[AgentConfig, set[str]]:
-    """Build an `AgentConfig`, and return it with the keys that were read."""
+    """Build an `AgentConfig` from `settings`. Return it together with the set of configuration keys that were
+    looked up to build it."""
     read = _SettingsReader(settings, warnings)
     dev = read.get_bool("dev", False) or dev
     server = read.get_bool("server", dev)

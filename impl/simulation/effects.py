@@ -27,7 +27,8 @@ from splitbrain.impl.state import Command, StateMachine, encode_command
 
 
 class RequestEffectLog(Protocol):
-    """The simulator's record of requests and their effects (`harness.worlds.sim.ledger`)."""
+    """The simulator's record of which writes were requested and which were applied
+    (`harness.worlds.sim.ledger`). The simulator uses it to check that failed operations have no effect."""
 
     def record_request(self, change: Hashable) -> None: ...
 
@@ -37,9 +38,11 @@ class RequestEffectLog(Protocol):
 
 
 class RequestAndEffectReporter:
-    """An observer that reports to a `RequestEffectLog` each request made to a simulated cluster's agents, and
-    each change that takes effect. It wraps the agents without adding an `await`, so it does not affect
-    scheduling."""
+    """An observer of a simulated cluster's agents. It tells a `RequestEffectLog` when a write is requested
+    and when a write is applied.
+
+    It adds no suspension point to the agents, so it does not affect scheduling.
+    """
 
     def __init__(self, ledger: RequestEffectLog) -> None:
         self._ledger = ledger

@@ -45,8 +45,11 @@ Step = dict[str, Any]
 
 
 class StepRecorder:
-    """A recorder of a simulated cluster's Raft and gossip messages and state changes, each as one step of
-    a trace. `now` returns the simulated time in seconds."""
+    """A recorder that builds a protocol trace of a simulated cluster. Each Raft or gossip message, and each
+    state change, becomes one step of the trace.
+
+    `now` returns the simulated time in seconds.
+    """
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now

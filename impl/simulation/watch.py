@@ -78,8 +78,8 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
         return () if self._steps is None else self._steps.export_steps()
 
     def report_to(self, ledger: RequestEffectLog) -> None:
-        """Make the agents that start from now on record each request, and the changes that it causes, in
-        `ledger`."""
+        """Make agents report requested and applied writes to `ledger`. This affects only the agents that
+        start after this call."""
         self._effects = RequestAndEffectReporter(ledger)
 
     def on_process_start(self, node: str, program: AgentRunnerLike) -> None:

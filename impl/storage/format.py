@@ -73,8 +73,8 @@ SNAPSHOT_HEADER_BYTES = _SNAPSHOT_HEADER.size + _CHECKSUM.size
 class Batch(msgspec.Struct, frozen=True, array_like=True):
     """The content of one write to the log.
 
-    At startup, its fields are applied in this order: the term and vote (`hard_state`), a snapshot's
-    replacement of the whole log (`restart`), and the new entries.
+    Replay at startup applies the fields in order. First `hard_state` sets the term and vote. Then `restart`,
+    if set, discards the log in favor of a snapshot. Finally `entries` are appended.
     """
 
     hard_state: HardState | None

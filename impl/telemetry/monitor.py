@@ -71,9 +71,9 @@ class _LogSubscriberSet:
         self._update_log_levels()
 
     def _refresh_configured_level(self) -> None:
-        """Remember the root logger's current level as the level that the agent is configured with.
+        """Save the root logger's level as the agent's configured log level.
 
-        Do nothing if the current level is only the one that this class has set for its subscribers.
+        Do nothing if this class itself set the root logger's current level, on behalf of its subscribers.
         """
         level = logging.getLogger().level
         if not self._all or level != self._root_level:

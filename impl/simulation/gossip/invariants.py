@@ -138,10 +138,10 @@ class GossipInvariants:
                 self._check_and_record_member_change(core, beliefs, effect)
 
     def check_probe_fairness(self, core: Gossip, name: str) -> None:
-        """Record that an agent started to probe the member `name`, and check that the member has not waited
-        too long for this probe.
+        """Record that the agent `core` has started to probe the member `name`, and check that probes go round
+        robin (the invariant "Probes in Turn").
 
-        This is the invariant Probes in Turn.
+        With n members, an agent must probe each member at least once in every 2n − 1 probes.
         """
         probes = self._probes[core.name]
         probes.count += 1
@@ -155,10 +155,11 @@ class GossipInvariants:
             )
 
     def check_suspicion_deadline(self, core: Gossip, name: str) -> None:
-        """Check that the agent `core` will not wait too long before it declares the suspect `name` dead.
+        """Check that the agent `core` will declare the suspect `name` dead in time (the invariant "Suspicions
+        End").
 
-        Lifeguard's formula gives the limit, from the number of confirmations so far. This is the invariant
-        Suspicions End. Call it after the agent has handled a suspect update.
+        Lifeguard's formula gives the time limit from the number of confirmations so far. Call this after the
+        agent has handled a suspect update.
         """
         pending, node = core._suspicion_timers.get(name), core._table.get(name)
         if pending is None or node is None:
@@ -322,7 +323,8 @@ class GossipInvariants:
 
 
 class InvariantCheckingGossipMixin(Gossip):
-    """The mixin with which a gossip core reports to `GossipInvariants`."""
+    """A mixin that makes a `Gossip` instance report its probes, suspicions and effects to the checker
+    `GossipInvariants`."""
 
     _invariants: GossipInvariants
 

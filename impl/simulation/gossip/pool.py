@@ -125,8 +125,8 @@ class Pool(metaclass=KeepsOldNames):
         self.deliver_input(name, lambda core, now_ns: core.join([self._processes[seed].address], now_ns))
 
     def deliver_input(self, name: str, call: Callable[[Gossip, int], object]) -> None:
-        """Give the agent `name` an input: run `call(core, now_ns)` with its gossip core, and carry out the
-        resulting effects."""
+        """Call `call(core, now_ns)`, where `core` is the `Gossip` instance of the agent `name`. Then carry
+        out the effects that the call produced."""
         process = self._processes[name]
         call(process.core, self.now_ns)
         self._run_effects(name, process)

@@ -343,8 +343,10 @@ class Cluster:
             self._schedule_wakeup(server, core)
 
     def _schedule_wakeup(self, server: SimulatedServer, core: Raft) -> None:
-        """Schedule a tick of the server's Raft core at its current deadline. If the deadline has moved
-        later by then, as it often does, the tick is rescheduled."""
+        """Schedule a call of `core.tick` for the core's current deadline.
+
+        The deadline is often postponed before that time comes. The call is then rescheduled.
+        """
         server.wake_ns = core.deadline_ns
         self.schedule(
             max(self.now_ns, server.to_global_time_ns(server.wake_ns)), self._on_wakeup, server, core

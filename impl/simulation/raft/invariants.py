@@ -142,7 +142,8 @@ class _ObservedServerState:
 
 @dataclass(frozen=True, slots=True)
 class _ObservedEntry:
-    """An observed log entry, the term of the entry before it, and the first server that had it."""
+    """A log entry that the checker has seen. It is stored with the previous entry's term, and with the id of
+    the first server on which it was seen."""
 
     entry: Entry
     previous_term: int | None
@@ -289,7 +290,8 @@ class RaftInvariants:
             )
 
     def record_response_to_leader(self, server: ServerId, term: int) -> None:
-        """Record that a server has sent the leader of `term` a response that can renew its lease."""
+        """Record that `server` has responded to the leader of `term`. The leader may rely on that response to
+        renew its lease."""
         self._answered[server] = max(term, self._answered.get(server, 0))
 
     def check_state_digest(self, server: ServerId, index: int, digest: object) -> None:
@@ -559,8 +561,11 @@ class RaftInvariants:
             )
 
     def _check_lease(self, core: Raft) -> None:
-        """Check that `core`, which still considers itself leader although a later leader has been elected,
-        no longer has a valid lease."""
+        """Check that the deposed leader `core` no longer has a valid lease.
+
+        Call this when `core` still considers itself leader, although another leader has been elected in a
+        later term.
+        """
         if self._clock is None or core.term in self._given_up_transfers:
             return
         if core.is_lease_valid(self._clock(core.id)):
@@ -576,11 +581,11 @@ class RaftInvariants:
             )
 
     def _check_lease_reads(self, core: Raft) -> None:
-        """Check that a leader with a valid lease has applied all entries committed before its term. This is
-        the invariant Lease Reads.
+        """Check that a leader with a valid lease has applied all entries committed before its term (the
+        invariant "Lease Reads").
 
-        The lease is tested at the time of the leader's last input. That is enough, because a lease cannot
-        become valid without an input.
+        The lease is tested as of the last time that the leader handled a message, tick or other call. That is
+        enough, because time alone cannot make a lease valid.
         """
         inherited = self._find_commit_index_before_term(core.term)
         if core.applied_index < inherited and core.is_lease_valid(core._now_ns):
@@ -602,7 +607,8 @@ class RaftInvariants:
 
 
 class InvariantCheckingRaftMixin(Raft):
-    """The mixin with which a Raft core reports to `RaftInvariants`."""
+    """A mixin that makes a `Raft` instance report its state and its sent messages to the checker
+    `RaftInvariants`."""
 
     _invariants: RaftInvariants
 
@@ -632,8 +638,10 @@ class InvariantCheckingRaftMixin(Raft):
             self._report_sent_message(self._to_send.popleft()[1])
 
     def _report_sent_message(self, message: Message) -> None:
-        """Report a sent message to the invariant checker. From now on the server must honor the vote or term
-        in the message, even after a restart."""
+        """Report a sent vote, vote request or AppendEntries response to the invariant checker.
+
+        The checker then requires the server to remember the message's vote or term, even after a restart.
+        """
         if isinstance(message, AppendReply):
             if message.sent_ns is not None:
                 self._invariants.record_response_to_leader(self.id, message.term)
