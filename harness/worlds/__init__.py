@@ -447,9 +447,9 @@ class SyscallFaultCluster(Protocol):
     """
 
     async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
-        """Return how often the node has made each watched system call, for each class of files.
+        """Return how often the node has made each intercepted system call, for each file name pattern.
 
-        A class consists of the paths that differ only in their numbers, such as "wal/#.log".
+        A pattern, such as "wal/#.log", stands for all paths that differ only in their numbers.
         """
         ...
 
@@ -474,9 +474,9 @@ class SyscallFaultCluster(Protocol):
     def has_syscall_fault(self, node: str) -> bool:
         """Return whether a system call fault was armed on the node, and has not been disarmed since.
 
-        A fault that has fired still counts. `kill`, `stop` and `power_off` also disarm the fault. Code that
-        took the node down with one of them thus decides when it starts again, and the fault's nemesis leaves
-        it alone.
+        The result stays true after the fault has fired. `kill`, `stop` and `power_off` disarm the fault. If
+        other code takes the node down with one of them, the nemesis that armed the fault therefore gets False
+        here, and leaves the restart to that code.
         """
         ...
 
@@ -641,7 +641,8 @@ class WorldWithHostSpecificCapabilities(Protocol, metaclass=KeepsOldNames):
 class WorldWithLazyFaultSetup(Protocol):
     """A world that sets up an expensive feature, such as disk faults, only if the run will use it.
 
-    The harness sets `needed` before it opens a cluster.
+    Before it opens a cluster, the harness sets the attribute `needed` to the capabilities that the run will
+    use.
     """
 
     needed: frozenset[str]
@@ -650,9 +651,9 @@ class WorldWithLazyFaultSetup(Protocol):
 
 @runtime_checkable
 class PackageInstallingWorld(Protocol):
-    """A world that installs Python packages on its nodes, because they have their own file system.
+    """A world whose nodes do not share the harness's file system, and so need Python packages installed.
 
-    The harness sets `packages` before it opens a cluster.
+    Before it opens a cluster, the harness sets the attribute `packages` to the packages to install.
     """
 
     packages: tuple[str, ...]

@@ -54,7 +54,7 @@ class AcceleratedEventLoop(asyncio.SelectorEventLoop):
         return self._fast_selector.factor
 
     def set_speed_factor(self, factor: int) -> None:
-        """Change the speed without a jump in time."""
+        """Make the loop's clock run `factor` times as fast as real time from now on, without a jump."""
         self._own_anchor, self._real_anchor = self.time(), time.monotonic()
         self._fast_selector.factor = factor
 

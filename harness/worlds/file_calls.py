@@ -47,7 +47,10 @@ class SyscallFault:
 
 
 class FileCallCount(NamedTuple):
-    """How often a node has made one system call on one class of files, such as "sync" on "wal/#.log"."""
+    """The number of times that a node has made one system call on the files that match one pattern.
+
+    An example is the number of "sync" calls on "wal/#.log", where `#` stands for any number.
+    """
 
     call: Call
     file: str
@@ -58,8 +61,8 @@ class FileCallCount(NamedTuple):
 
 
 def classify_file(path: str) -> str:
-    """Return the file's class: its path with each decimal or hexadecimal number replaced by `#`.
+    """Return the pattern that groups a file with its numbered siblings: the path with `#` for each number.
 
-    For example, "wal/00a1.log" gives "wal/#.log".
+    Numbers may be decimal or hexadecimal. For example, "wal/00a1.log" gives "wal/#.log".
     """
     return _NUMBER.sub("#", path)

@@ -106,7 +106,7 @@ def die_with_parent() -> None:
 
 
 def resume_when_parent_exits() -> None:
-    """Have the kernel SIGCONT this process when the thread that started it ends."""
+    """Have the kernel send SIGCONT to this process when the parent thread that started it exits."""
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGCONT))
 
 

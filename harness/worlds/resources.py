@@ -44,7 +44,7 @@ class ResourceLimits:
 
     @property
     def required_capabilities(self) -> frozenset[str]:
-        """The `worlds.CAPABILITIES` that these limits require."""
+        """The capabilities (see `worlds.CAPABILITIES`) that a cluster needs to apply these limits."""
         asked = (self.processor < 1.0, self.memory_mb is not None, self.descriptors is not None)
         names = ("little processor", "little memory", "few descriptors")
         return frozenset(name for name, wanted in zip(names, asked, strict=True) if wanted)
@@ -149,8 +149,10 @@ class ResourceLimiter:
         return max(0, round(1000 * (self._due - time.monotonic())))
 
     def tick(self) -> None:
-        """Send SIGSTOP or SIGCONT to the processes if it is time to. Alternating the two limits their CPU
-        use."""
+        """Throttle the processes' CPU use, by alternately sending them SIGSTOP and SIGCONT.
+
+        Each call sends the next signal if it is due.
+        """
         now = time.monotonic()
         if self._share == 1.0 or self.paused or now < self._due:
             return

@@ -43,8 +43,9 @@ def build_return_rule(action: int) -> bytes:
 def build_argument_equals_rule(index: int, value: int, rule: bytes, mask: int = 0xFFFFFFFF) -> bytes:
     """Return a seccomp rule that runs `rule` if the system call's argument number `index` equals `value`.
 
-    Only the argument's low 32 bits are compared, after a bitwise AND with `mask`. If they differ, execution
-    continues with the code that follows the returned rule, as with every conditional rule.
+    Only the argument's low 32 bits are compared, after a bitwise AND with `mask`. If they differ from
+    `value`, `rule` is skipped and the filter continues after it. All conditional rules fall through in this
+    way.
     """
     return (
         _load_argument(index)
@@ -62,15 +63,19 @@ def build_argument_above_rule(index: int, value: int, rule: bytes) -> bytes:
 
 
 def build_null_argument_rule(index: int, rule: bytes) -> bytes:
-    """Return a rule that applies `rule` if all 64 bits of an argument are zero."""
+    """Return a seccomp rule that runs `rule` if the system call's argument number `index` is zero (NULL).
+
+    All 64 bits of the argument are compared.
+    """
     high_half = _encode_instruction(_LOAD, _ARGUMENTS_OFFSET + 8 * index + 4)
     return build_argument_equals_rule(index, 0, high_half + _build_conditional_jump(_JUMP_EQUAL, 0, rule))
 
 
 def assemble_filter(rules: Mapping[int, bytes]) -> bytes:
-    """Return a filter that applies `rules`, which are keyed by system call number.
+    """Return a seccomp BPF program that runs `rules[n]` for the system call with number n.
 
-    It allows other calls, calls whose rule falls through, and all calls of 32-bit programs.
+    The program allows a call that has no rule, or whose rule returns no action. It also allows all calls of
+    32-bit programs.
     """
     calls = b"".join(
         _build_conditional_jump(_JUMP_EQUAL, number, rule + build_return_rule(ALLOW))

@@ -93,7 +93,7 @@ class Shape:
         )
 
     def list_required_capabilities(self) -> frozenset[str]:
-        """Return the `worlds.CAPABILITIES` that this shape requires."""
+        """Return the capabilities (see `worlds.CAPABILITIES`) that a cluster needs to apply this shape."""
         asked = [one.name for one in fields(self) if getattr(self, one.name) != one.default]
         return frozenset(NEEDS[name] for name in asked)
 

@@ -45,7 +45,7 @@ class Skew:
 
     @property
     def required_capabilities(self) -> frozenset[str]:
-        """The `worlds.CAPABILITIES` that this skew requires."""
+        """The capabilities (see `worlds.CAPABILITIES`) that a cluster needs to apply this clock skew."""
         wrong = {
             "clock offset": self.offset,
             "clock drift": self.drift,
@@ -55,7 +55,7 @@ class Skew:
         return frozenset(capability for capability, amount in wrong.items() if amount)
 
     def compute_offset_ns(self, age_ns: int) -> int:
-        """Return the wall clock's total offset, `age_ns` after the skew was applied."""
+        """Return how many nanoseconds the wall clock is ahead of true time, `age_ns` after the skew began."""
         off_ns = round(self.offset * 1e9) + (age_ns * round(self.drift * 2**32) >> 32)
         if self.strobe and age_ns // round(self.period * 1e9) % 2:
             off_ns += round(self.strobe * 1e9)
@@ -90,7 +90,10 @@ class ClusterTimeScale:
         return self.host_ns + self.to_host_duration(cluster_ns - self.cluster_ns)
 
     def to_host_duration(self, duration: int) -> int:
-        """Convert a duration or a monotonic time of the cluster to the host's, rounding up."""
+        """Convert a duration from the cluster's accelerated time to the host's real time, rounding up.
+
+        This also converts a reading of the cluster's monotonic clock.
+        """
         return -(-duration // self.factor)
 
 

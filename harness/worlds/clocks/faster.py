@@ -101,10 +101,10 @@ class ClockSpeedUpTracer:
     # --- Traced threads
 
     def trace_forked_children(self) -> None:
-        """Prepare for tracing the children that this process forks from now on.
+        """Arrange for every child that this process forks from now on to be traced with ptrace.
 
-        Each child asks to be traced, and installs `timeouts.FILTER`. The caller must then pass it to
-        `trace_new_child`.
+        Each child calls PTRACE_TRACEME, and installs the seccomp filter `timeouts.FILTER`. After each fork,
+        the caller must pass the child's pid to `trace_new_child`.
         """
 
         def prepare_child() -> None:
@@ -205,7 +205,7 @@ class ClockSpeedUpTracer:
 
 
 def accelerate_own_process(speed: ClusterTimeScale) -> None:
-    """Speed up the clocks and timeouts of the calling process, and of all that it starts, to `speed`.
+    """Make the clocks and timeouts of the calling process and its future children run at `speed`.
 
     This forks a child process, which traces the caller from then on. During the call, no other thread may
     start a thread or process. Raises vdso.ClockUnsupported on failure.

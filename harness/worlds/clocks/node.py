@@ -69,10 +69,11 @@ class ClockSkewController:
             self._unpatch_all()
 
     def tick(self) -> None:
-        """Keep the clock skew in force. Call this periodically, when `next_tick_ms` says.
+        """Apply the current clock skew to new processes, and wake the threads that are overdue.
 
-        Processes that are new, or that have called exec, get their clock functions patched. Threads whose
-        timeout has expired according to the skewed clock are woken.
+        A thread is overdue if its timeout has expired according to the skewed clock. Call this periodically,
+        at the interval that `next_tick_ms` gives. A process that has called exec counts as new, because its
+        clock functions must be patched again.
         """
         if self.is_skewed:
             there = list_processes()

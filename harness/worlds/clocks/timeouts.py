@@ -241,18 +241,25 @@ class SyscallWithShortenedTimeout:
             ptrace.poke_words(self._thread, target, _encode_times(lengthened, signature.unit_ns))
 
     def is_resumed_by_restart_syscall(self, registers: Sequence[int]) -> bool:
-        """Return whether a restart_syscall with these registers continues this call."""
+        """Return whether the thread is restarting this interrupted system call.
+
+        `registers` are the thread's registers at a restart_syscall(2). They are compared with those of this
+        call.
+        """
         return all(registers[one] == self._registers[one] for one in (RIP, RSP, *_ARGUMENTS))
 
 
 def shorten_syscall_timeout(
     thread: int, speed: ClusterTimeScale, skew_ns: int, interrupted: SyscallWithShortenedTimeout | None
 ) -> SyscallWithShortenedTimeout | None:
-    """Shorten the timeout of the system call at which the seccomp filter `FILTER` has stopped the thread.
+    """Shorten the timeout of the system call that a traced thread is about to make.
 
-    Return the changed call, whose `restore_after_return` must be called when the system call returns. Return
-    None if there is nothing to restore. `interrupted` is the thread's previous call, if that was interrupted.
-    It is returned if the current call is the restart_syscall(2) that continues it. Raises OSError.
+    The seccomp filter `FILTER` must have stopped the thread at that call. Returns the modified call, or None
+    if nothing was modified. When the system call returns, the caller must invoke `restore_after_return` on
+    the result. Raises OSError if the thread cannot be accessed.
+
+    `interrupted` is the thread's previous call, if that was interrupted. If the thread is now continuing it
+    with restart_syscall(2), the result is `interrupted` itself.
     """
     registers = ptrace.get_registers(thread)
     number = registers[ORIG_RAX]

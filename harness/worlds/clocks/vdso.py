@@ -230,9 +230,9 @@ def patch(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale = NOR
 
 
 def _is_at_instruction_unsafe_to_patch(thread: int, process: int) -> bool:
-    """Return whether the thread has stopped at an instruction where patching the vDSO is unsafe.
+    """Return whether a stopped thread is in the middle of vDSO code that must not be patched under it.
 
-    It is unsafe in the bytes that the patch overwrites, and in the code that reads the skew's parameters.
+    That code is the bytes that the patch overwrites, and the instructions that read the skew's parameters.
     """
     place = ptrace.get_registers(thread)[RIP] - _find_vdso(process)
     code = _read_layout().room + VARIABLES.size

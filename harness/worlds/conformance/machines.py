@@ -73,10 +73,10 @@ async def a_crash_point_cuts_power_at_the_given_sync_step(probes: ProbeClient) -
 
 
 async def _crash_during_sync(probes: ProbeClient, step: CrashStep) -> str:
-    """Cut node n1's power while it syncs an append, and return how much of the appended text survives.
+    """Cut node n1's power during an fsync, restart the node, and return the new data that survived.
 
-    The appended text is "y", so the result is "y" if the write was kept. `step` is the moment of the sync at
-    which the power is cut. The node is restarted afterwards.
+    The node appends "y" to a file and syncs it, so the result is "y" if the write was kept. `step` is the
+    stage of the fsync at which the power is cut.
     """
     sprung = asyncio.Event()
     await probes.ask("n1", "append", "x")

@@ -282,15 +282,17 @@ class ProbeClient:
         self._rounds = 0
 
     async def start(self, *nodes: str, arguments: Sequence[str] = ()) -> None:
-        """Start the probe on the given nodes, by default on all, and wait until it serves requests."""
+        """Start the test program on the given nodes (by default, all), and wait until it serves requests."""
         for node in nodes or NODES:
             probe = self._probe or [*self.cluster.get_python_command(node), *PROBE_ARGUMENTS]
             await self.cluster.start(node, [*probe, *arguments], {"PROBE_OF": node})
         await asyncio.gather(*(self.ask(node, "pid") for node in nodes or NODES))
 
     async def ask(self, node: str, *request: Any, port: int = PROBE_PORT) -> Any:
-        """Send one request to the node's probe and return the response. Retries a refused connection until
-        the timeout."""
+        """Send one request to the test program on the node, and return its response.
+
+        A refused connection is retried until the suite's timeout.
+        """
         async with asyncio.timeout(PATIENCE_SECONDS):
             while True:
                 try:

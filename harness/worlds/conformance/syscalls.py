@@ -139,9 +139,9 @@ def _get_cluster(probes: ProbeClient) -> SyscallFaultCluster:
 async def _append_while_fault_holds_write(
     probes: ProbeClient, fault: SyscallFault
 ) -> AsyncIterator[asyncio.Future[Any]]:
-    """Arm `fault` on node n1, and make n1 append the text "held" to a file.
+    """Start a write on node n1, and wait until the system call fault `fault` is blocking it.
 
-    The block is entered once the fault is delaying that write. It receives the future of n1's response.
+    The write appends the text "held" to a file. Yields the future of n1's response.
     """
     cluster = _get_cluster(probes)
     await probes.start("n1")

@@ -205,9 +205,10 @@ class FileSystem:
     def _finish_creating_file(
         self, request: Request, directory: _File, name: str, path: str
     ) -> tuple[_File, bytes]:
-        """Record how to undo the creation of a new file or directory, and make the requesting user its owner.
+        """Register a file or directory that a FUSE request has just created.
 
-        Returns the file, and the encoded response to the FUSE request.
+        This makes the requesting user its owner, and records how a power cut would undo the creation. Returns
+        the file, and the encoded response to the request.
         """
         if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
             os.lchown(path, request.uid, request.gid)

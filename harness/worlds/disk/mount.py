@@ -122,7 +122,8 @@ class Disk:
     def set_crash_point(self, step: CrashStep, cut: Callable[[], None]) -> None:
         """Arrange for a power cut during the next fsync.
 
-        When that fsync reaches `step`, the callback `cut` is called on the disk's thread.
+        When that fsync reaches the stage `step`, such as "synced", the callback `cut` is called to cut the
+        power. It runs on the thread that serves FUSE requests.
         """
         self._call_on_thread(lambda: self._store_crash_point(_CrashPoint(step, cut)))
 

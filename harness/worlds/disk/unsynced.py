@@ -89,8 +89,8 @@ class UnsyncedWrites:
     def _commit_oldest_change(self) -> None:
         """Make the oldest unsynced change durable.
 
-        A failed fsync may have marked earlier writes to the same bytes as lost. Their undo records are
-        dropped, because undoing those writes in a power cut would also overwrite this change.
+        This also drops the undo records of earlier writes to the same bytes whose fsync failed. Otherwise a
+        power cut would undo those writes, and thereby overwrite this durable change.
         """
         change = self._changes.popleft()
         end = change.offset + max(change.length, len(change.before))

@@ -347,8 +347,8 @@ class AdoptedCluster(ContainerCluster):
 def _disconnect_clients(starting: asyncio.Task[Any], node: str) -> None:
     """Disconnect the clients that shared the network of `node`, because its container has stopped.
 
-    All their calls fail from now on. `starting` is a finished task whose result is the `ClientHost` that runs
-    those clients. Nothing happens if that task failed or was cancelled.
+    All their calls fail from now on. `starting` is the finished task that started the clients' process, and
+    its result is the connection to that process. Nothing happens if the task failed or was cancelled.
     """
     if not starting.cancelled() and starting.exception() is None:
         starting.result().disconnect(f"{node} has ended, and the network of its container with it")

@@ -96,7 +96,7 @@ class Docker(metaclass=KeepsOldNames):
         return None
 
     def list_configured_hosts(self) -> Sequence[str] | None:
-        """Return the containers to adopt, or None if the world creates its own."""
+        """Return the existing containers that the user chose as nodes, or None if there are none."""
         if (named := self.options["containers"]) is None:
             return None
         if self.options["image"] is not None:

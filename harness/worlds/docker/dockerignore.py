@@ -75,7 +75,7 @@ def _read_ignore_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | No
 
 
 def _pattern_to_regex(pattern: str) -> str:
-    """Return the regular expression for a pattern. Raises re.error."""
+    """Translate a .dockerignore pattern to a regular expression. Raises re.error if it is malformed."""
     parts = []
     for match in _TOKEN.finditer(pattern):
         token = match.group()

@@ -94,7 +94,10 @@ class Engine:
 
     @contextmanager
     def translate_errors(self, what: str) -> Iterator[None]:
-        """Convert the SDK's errors in the block into a SetupError saying that the engine cannot do `what`."""
+        """Convert the Docker SDK's exceptions in the block to SetupError.
+
+        `what` names the attempted action in the error message, such as "write to n1".
+        """
         try:
             yield
         except self._errors.DockerException as error:
@@ -104,7 +107,10 @@ class Engine:
             raise SetupError(f"the Docker engine at {self.url} does not answer: {error}") from error
 
     def format_engine_error(self, what: str, why: str) -> str:
-        """Return the message that the engine cannot do `what`, with a remedy if the cause is known."""
+        """Return the error message for a failed Docker request, with a remedy if the cause is known.
+
+        `what` is the attempted action, and `why` is the engine's explanation.
+        """
         if "no space left on device" in why:
             return (
                 f"the disk of the Docker engine at {self.url} is full, and it cannot {what}: docker system "
@@ -127,7 +133,7 @@ class Engine:
         return True
 
     def is_not_found(self, error: object) -> bool:
-        """Return whether `error` is the SDK's NotFound."""
+        """Return whether `error` is the Docker SDK's NotFound exception."""
         return isinstance(error, self._errors.NotFound)
 
     # --- Images

@@ -22,7 +22,10 @@ one."""
 
 
 def decode_container_start_time(file_content: bytes) -> str:
-    """Decode the container's start time from a `ContainerFaultMarkerFile`. Return "" if empty."""
+    """Return the container start time that a fault marker file holds, or "" if the file is empty.
+
+    `file_content` is the content of a `ContainerFaultMarkerFile`.
+    """
     return file_content.decode().rstrip()
 
 

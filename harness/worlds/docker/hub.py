@@ -154,9 +154,10 @@ def _is_bridge_port(interface: str) -> bool:
 def _serve_then_undo_container_faults(
     control: socket.socket, name: str, switch: UserspaceSwitch | None = None
 ) -> None:
-    """Handle the harness's requests for a run on existing containers, and clean up when it disconnects.
+    """Serve a run on the user's existing containers, and restore them when the harness disconnects.
 
-    The cleanup restarts or unpauses those containers, and then removes this process's own container, `name`.
+    Containers that a fault has killed or paused are restarted or unpaused. Finally, the helper container
+    `name`, in which this process runs, is removed.
     """
     serve(control, switch)
     engine = LocalEngine()
@@ -173,8 +174,10 @@ def _serve_then_undo_container_faults(
 
 
 def _undo_container_fault(engine: LocalEngine, container: str) -> bool:
-    """Undo the container's recorded fault. Return whether that succeeded or the container no longer
-    exists."""
+    """Restart or unpause the container, if its marker file says that a fault has killed or paused it.
+
+    Returns False if that failed and the container still exists.
+    """
     note = faults.ContainerFaultMarkerFile(container)
     try:
         if started := note.read():

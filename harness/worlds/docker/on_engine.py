@@ -70,7 +70,8 @@ class ContainerCluster(DiskFaultCluster):
     async def _start_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
         """Start the hub, the helper container that injects network faults.
 
-        It must be the run's first container, because `clean` assumes that a run without a hub is dead.
+        It must be the run's first container, because `splitbrain clean` treats the containers of a run
+        without a hub as leftovers.
         """
         host = {"network_mode": "host", "cap_add": ["NET_ADMIN", "NET_RAW"], **host}
         command = self._own.build_module_command("hub", *arguments)

@@ -129,7 +129,7 @@ class Bridge:
         self._apply_nftables_rules()
 
     def set_ports(self, node: int, ports: Sequence[BridgePort]) -> None:
-        """Record the new ports of a node, and apply the current cuts and shapes to them."""
+        """Record the node's new bridge ports, and apply the current network faults to them."""
         self._ports[node] = ports
         self._known.update(port.name for port in ports)
         self._expected.discard(node)
@@ -226,7 +226,7 @@ class Bridge:
 
 
 def _format_port_pairs(routes: Sequence[Route]) -> str:
-    """Format the routes as the elements of an nftables set of (input port, output port)."""
+    """Format the (input port, output port) pair of each bridge route as an element of an nftables set."""
     return ", ".join(f'"{port}" . "{end}"' for port, _, end in routes)
 
 

@@ -122,7 +122,7 @@ class _DatagramQueue:
 
 @dataclass(slots=True)
 class _ConnectionQueue:
-    """The held segments of one direction of a TCP connection."""
+    """A queue of the TCP segments that are held back in one direction of one connection."""
 
     prefix: bytes
     """The bytes that precede the IP packet in each released frame."""
@@ -169,9 +169,10 @@ class HeldPacketQueues(Generic[_Link]):
         self._queues: dict[tuple[_Link, bytes], _ConnectionQueue | _DatagramQueue] = {}
 
     def configure(self, shapes: Mapping[_Link, Shape], now: float) -> list[tuple[_Link, bytes]]:
-        """Replace the shapes of all links, which say whether each link holds back its packets.
+        """Set which links hold back their packets, according to each link's `Shape`.
 
-        Return the queued (link, frame) pairs of the links that no longer do. The caller must deliver them.
+        Links that no longer hold back packets are flushed. Returns their queued (link, frame) pairs, which
+        the caller must deliver.
         """
         self._shapes = {link: shape for link, shape in shapes.items() if shape.is_held_or_trickling}
         flushed = []
@@ -186,9 +187,10 @@ class HeldPacketQueues(Generic[_Link]):
         return flushed
 
     def try_to_hold_frame(self, link: _Link, frame: bytes, now: float) -> bool:
-        """Queue the frame if its link holds back such packets, and return whether it was taken.
+        """Queue the frame if its link is holding back packets, and return whether it was queued.
 
-        If the result is False, the caller must deliver the frame now.
+        If the result is False, the caller must deliver the frame now. TCP SYNs, and segments with neither
+        data nor a FIN, are never queued.
         """
         if link not in self._shapes:
             return False

@@ -122,7 +122,7 @@ class NetemQueues:
 
 
 def remove_queues(handle: str) -> None:
-    """Remove the queues with this handle from all interfaces. Raises OSError."""
+    """Remove the netem queues with the qdisc handle `handle` from all interfaces. Raises OSError."""
     while interfaces := _find_interfaces_with_qdisc(handle):
         try:
             _run_tc([f"qdisc del dev {interface} root" for interface in sorted(interfaces)])
@@ -134,7 +134,7 @@ def remove_queues(handle: str) -> None:
 
 
 def _find_interfaces_with_qdisc(handle: str) -> set[str]:
-    """Return the interfaces that have a queue with this handle."""
+    """Return the network interfaces that have a qdisc with the given handle."""
     if shutil.which("tc") is None:
         return set()
     output = subprocess.run(["tc", "-json", "qdisc", "show"], capture_output=True, check=False).stdout
@@ -142,9 +142,10 @@ def _find_interfaces_with_qdisc(handle: str) -> set[str]:
 
 
 def _format_netem_arguments(shape: Shape) -> str:
-    """Return the netem arguments for a shape. Raises OSError for a combination that netem cannot do.
+    """Return the `tc` arguments that make netem apply the loss, delay and other impairments in `shape`.
 
-    netem draws each impairment independently, so a packet may be both late and duplicated.
+    Raises OSError for a combination that netem does not support. netem applies each impairment independently,
+    so a packet may be both delayed and duplicated.
     """
     if shape.is_held_or_trickling:
         raise OSError("netem cannot hold packets")
@@ -174,10 +175,7 @@ def _format_netem_arguments(shape: Shape) -> str:
 
 
 def _format_delay_table_name(delayed_fraction: float) -> str:
-    """Return the file name of a netem delay distribution table.
-
-    `delayed_fraction` is the fraction of packets that the table delays.
-    """
+    """Return the file name of the netem distribution table that delays `delayed_fraction` of all packets."""
     return f"late{round(delayed_fraction * _TABLE_ENTRIES)}"
 
 

@@ -70,12 +70,18 @@ class NodeSpec(TypedDict):
 
 
 class UnsupportedError(Exception):
-    """An error raised when this machine forbids or lacks something that the world needs. It names the
-    remedy."""
+    """An error raised when this machine forbids or lacks a feature that the `netns` world needs.
+
+    The message includes the remedy.
+    """
 
 
 def main() -> None:
-    """Run the hub. The argument is the descriptor of its control socket, or `probe` to test this machine."""
+    """Run the hub, the process that creates the nodes and owns the bridge between them.
+
+    The command-line argument is the file descriptor of the control socket. With the argument `probe` instead,
+    the process only reports which features this machine supports.
+    """
     if sys.argv[1:] == ["probe"]:
         _report_supported_features()
     control = socket.socket(fileno=int(sys.argv[1]))
@@ -93,8 +99,9 @@ def _report_supported_features() -> NoReturn:
     """Print which features of the `netns` world work on this machine, and exit.
 
     The test creates two nodes and cuts a link. If that fails, the output is the reason. Otherwise it is a
-    JSON list of four items. The first names the mechanism that delays and drops packets. The others are for
-    clock faults, disk faults and connection resets: null if the fault works, or else the reason why not.
+    JSON list of four items. The first names the mechanism that delays and drops packets. The other three are
+    the reasons why clock faults, disk faults and connection resets are unavailable, each null if that fault
+    works.
     """
     pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in range(2)]
     nodes: list[NodeSpec] = [

@@ -72,7 +72,7 @@ async def _receive_message(reader: asyncio.StreamReader) -> Any:
 
 
 class _ClientRegistry:
-    """The clients that run in this process. It creates, calls and closes them at the harness's request."""
+    """The server that creates, calls and closes client objects in this process, at the harness's request."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
@@ -143,11 +143,10 @@ class _ClientRegistry:
     async def _release_cpu_slot_when_constructor_idles(
         self, thread: _WorkerThread, client_future: asyncio.Future[Any]
     ) -> None:
-        """Wait until a client's constructor has finished or stopped using the CPU, then let another one
-        start.
+        """Release the semaphore that limits concurrent client constructors, once this constructor is idle.
 
-        A semaphore limits how many constructors use the CPU at a time, and this method releases it. `thread`
-        runs the constructor, and `client_future` is the future of its result.
+        A constructor is idle when it has finished or stopped using the CPU. `thread` runs the constructor,
+        and `client_future` is the future of its result.
         """
         before = -1.0
         try:
@@ -168,7 +167,7 @@ class _ClientRegistry:
         return await result if inspect.isawaitable(result) else result
 
     async def _close_client(self, client_id: int) -> None:
-        """Close the client with this number, on the thread or event loop on which it runs.
+        """Close the client `client_id`, on the thread or event loop on which it runs.
 
         If its thread is busy with a call, the `close` is queued behind that call, and is not awaited.
         """

@@ -206,7 +206,10 @@ class _NodeTunnelEnd:
             del self._outputs[fd]
 
     def _forward_request(self) -> bool:
-        """Forward one fully received request to the init. Return whether there was one."""
+        """Forward the next buffered request to the node's init process.
+
+        Returns False if no complete request has arrived yet.
+        """
         if len(self._received) < _HEADER.size:
             return False
         end = _HEADER.size + _HEADER.unpack_from(self._received)[1]

@@ -93,10 +93,10 @@ class FaultHandler(Protocol):
 
     @property
     def has_no_power(self) -> bool:
-        """Whether a crash point has cut the node's power.
+        """Whether the node has lost power because an injected crash point has triggered.
 
-        While this is true, the init process does not report exits as crashes. It finishes the power cut by
-        sending this handler the request "lose", which means to discard unsynced data.
+        While this is true, the init process does not report exits as crashes. To complete the power cut, the
+        init sends this handler the request "lose", which discards the unsynced data.
         """
         ...
 
@@ -338,9 +338,10 @@ class _InitProcess:
             yield process, thread, "T" if is_paused else "R" if state == "t" else state
 
     def _await_thread_states(self, what: str, done: Callable[[str], bool]) -> None:
-        """Wait until `done` accepts the state (proc(5)) of every thread on the node, except the init's.
+        """Wait until the predicate `done` is true for the state of every thread on the node.
 
-        Raises RequestRejected on a timeout. `what` names the awaited state in that error's message.
+        The init's own threads are ignored. A state is a letter from proc(5), such as "T" for stopped. Raises
+        RequestRejected on a timeout. `what` names the awaited state in that error's message.
         """
         deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
         while waiting := [(name, state) for _, name, state in self._list_thread_states() if not done(state)]:

@@ -82,7 +82,7 @@ class PowerAndDiskFaults:
         return None
 
     def _cut_power_now(self) -> None:
-        """Cut the node's power because a crash point has triggered: disconnect it and kill its processes.
+        """Disconnect the node's network and kill its processes, to simulate a power cut at a crash point.
 
         The processes cannot be paused first, because this runs while the disk is handling one of their
         requests.

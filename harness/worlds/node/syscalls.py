@@ -156,7 +156,8 @@ class SyscallSupervisor:
     def install_filter_in_children(self) -> Iterator[None]:
         """Install the seccomp filter in each process that is forked during the block.
 
-        This also begins a new start-up period, whose calls are counted separately from later ones.
+        This also marks a new start of the node's process. Its start-up calls, those within `STARTUP_SECONDS`
+        of the first one, are counted separately from later calls.
         """
         with self._lock:
             self._startup_ends, self._has_killed = None, False
@@ -175,7 +176,7 @@ class SyscallSupervisor:
 
     @property
     def has_killed_node(self) -> bool:
-        """Whether the fault has killed the node, and `reset_node_killed_flag` has not been called since."""
+        """Whether a system call fault has killed the node. `reset_node_killed_flag` clears this."""
         with self._lock:
             return self._has_killed
 
@@ -202,10 +203,11 @@ class SyscallSupervisor:
             return self._outcome
 
     def release_held_call_or_kill_node(self) -> None:
-        """End the delay of the system call that a fault is holding back, if there is one.
+        """End the delay of the system call that a fault is blocking, if there is one.
 
-        The call proceeds, unless the fault's action is `hold-kill`, which kills the node instead. Use this
-        before stopping or tracing the node's threads, which is impossible while one is held in a call.
+        The call then proceeds. If the fault's action is `hold-kill`, the node is killed instead. Call this
+        method before stopping or tracing the node's threads, because a blocked thread can be neither stopped
+        nor traced.
         """
         with self._lock:
             self._release_held_call()
@@ -301,9 +303,10 @@ class SyscallSupervisor:
         return path[len(self._prefix) :].decode(errors="replace") or "."
 
     def _count_call_and_take_due_fault(self, call: Call, file: str) -> SyscallFault | None:
-        """Count one system call on the class of files `file`, such as "wal/#.log".
+        """Count one system call, and return the armed fault if this call triggers it, or else None.
 
-        If the armed fault is due at this call, disarm it and return it. Otherwise return None.
+        A triggered fault is disarmed. `file` is the pattern of the file that the call acts on, such as
+        "wal/#.log".
         """
         key, now = (call, file), time.monotonic()
         if self._startup_ends is None:

@@ -68,7 +68,7 @@ class ClientHost:
             raise SetupError(f"--speed={speed.factor}: the clients cannot run faster: {error}") from error
 
     async def create_client(self, factory: Callable[..., Any], arguments: Sequence[Any]) -> Any:
-        """Create a client in the host process, and return its proxy."""
+        """Create the client `factory(*arguments)` in the clients' process, and return a proxy for it."""
         name = getattr(factory, "__qualname__", repr(factory))
         try:
             order = pickle.dumps((factory, tuple(arguments)))

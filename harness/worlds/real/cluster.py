@@ -275,8 +275,8 @@ class RealCluster(ABC):
     ) -> Sequence[Connection]:
         """Reset the node's TCP connections to the addresses `peers`, and return those connections.
 
-        Connections on `exempt_ports` are left alone. The node's init does the work itself, because on a
-        slow host starting a process takes longer than the fault lasts.
+        Connections on `exempt_ports` are left alone. The node's init process resets them, because on a slow
+        host starting a separate process would take longer than the fault lasts.
         """
         return await self._hosts[node].reset_connections(peers, exempt_ports)
 
@@ -309,8 +309,8 @@ class RealCluster(ABC):
     async def _start_client_host_at_cluster_speed(self, at_node: str | None) -> ClientHost:
         """Start a process in which clients run, and make its clocks run at the cluster's speed.
 
-        The clients' heartbeats and lease renewals then keep pace with the nodes. `at_node` is the node whose
-        links the clients share, if any.
+        The clients' heartbeats and lease renewals then keep pace with the nodes. If `at_node` names a node,
+        the process uses that node's network, and so is subject to its network faults.
         """
         host = await self._start_client_host(at_node)
         if self._speed.factor != 1:

@@ -160,7 +160,7 @@ class ControlChannel:
 
 
 class NodeHandle:
-    """The harness's handle on one node: the channel to its init, and the processes spawned through it."""
+    """The harness's handle on one node: the connection to its init, and the processes started there."""
 
     def __init__(self, node: str, sock: socket.socket, on_exit: Callable[[Exit], None]) -> None:
         self._node = node
@@ -186,7 +186,7 @@ class NodeHandle:
         return await self._channel.send_request_for_result(message)
 
     async def read_clock_offset(self) -> float | None:
-        """Return the offset of the wall clock of the node's process, in seconds.
+        """Return how many seconds the wall clock of the node's process is ahead of the harness's.
 
         Returns None if the process is not running or is paused.
         """
@@ -227,7 +227,10 @@ class NodeHandle:
     async def reset_connections(
         self, peers: Sequence[str], exempt_ports: Sequence[int]
     ) -> Sequence[Connection]:
-        """Reset the node's connections to the addresses `peers` (`links.reset`), and return them."""
+        """Reset the node's TCP connections to the addresses `peers`, and return those connections.
+
+        Connections on `exempt_ports` are left alone. The module `links.reset` does the work on the node.
+        """
         found: Sequence[Connection] = await self._channel.send_request_for_result(
             {"op": "reset", "peers": peers, "spared": exempt_ports}
         )

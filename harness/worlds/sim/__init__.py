@@ -44,7 +44,7 @@ class Sim(metaclass=KeepsOldNames):
     ) -> None:
         """Create the simulated world.
 
-        To replay a run, pass `departures`: the packets and disk syncs that are lost, duplicated or delayed.
+        `departures` lists the packets and disk syncs to lose, duplicate or delay, in order to replay a run.
         By default they are chosen at random. If `tells` is true, a trace of the nodes' protocol steps is
         recorded.
         """

@@ -154,7 +154,10 @@ class SimCluster(metaclass=KeepsOldNames):
         return directory
 
     async def write(self, node: str, name: str, data: bytes) -> None:
-        """Write a real file in the node's home, such as a configuration. The simulated disk is separate."""
+        """Write a file, such as a configuration, to the node's home directory on the real file system.
+
+        The file is not on the node's simulated disk.
+        """
         path = self._ensure_home_directory(node) / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
@@ -416,10 +419,10 @@ class SimCluster(metaclass=KeepsOldNames):
         self._clear_crash_points(self._nodes[node])
 
     def _trigger_matching_crash_points(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
-        """Cut the node's power if a write has reached one of the node's crash points.
+        """Cut the node's power if one of its crash points matches the current write and its stage.
 
-        The node is writing `data` to `file`. `step` says how far the write has got, such as "written" or
-        "synced".
+        The node is writing `data` to `file`. `step` is the stage that the write has reached, such as
+        "written" or "synced".
         """
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.classify_records(node, file, data)

@@ -85,7 +85,7 @@ class _File:
             self.content = _apply_change(self.content, change)
 
     def make_durable(self, upto: int) -> None:
-        """Apply the file's first `upto` changes to its durable contents, skipping those already applied.
+        """Make the file's changes durable, up to a total of `upto` changes since its creation.
 
         For example, if 3 changes are durable and `upto` is 5, the next 2 are applied.
         """
@@ -203,8 +203,8 @@ class Disk:
     def _lose_writes_of_failed_sync(self, file: _File, count: int) -> None:
         """Simulate the data loss of a failed sync, by zeroing random sectors of the data being synced.
 
-        The sync covered the file's first `count` unsynced changes, of which only appends are affected. Reads
-        still return the original data, as from a page cache.
+        The sync covered the file's first `count` unsynced changes. Only the appends among them are damaged.
+        Reads still return the original data, as they would from a page cache.
         """
         offset = 0 if file.durable is None else len(file.durable)
         for number, change in enumerate(file.changes[: max(0, count)]):
@@ -215,10 +215,9 @@ class Disk:
     # --- What a nemesis does
 
     def handle_process_death(self) -> None:
-        """Decide the outcome of the file replacements that were in progress when the node's process died.
+        """Finish or discard, at random, each `replace` call that the process's death interrupted.
 
-        At random, each replacement is either discarded or kept as an unsynced change. All other writes are
-        kept.
+        A finished replacement becomes an unsynced change. All other writes are kept.
         """
         for name, change in self._replacing.items():
             if self._draw_integer_below(2):

@@ -28,7 +28,10 @@ class NetworkingEventLoopBase(asyncio.BaseEventLoop):
     """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
     def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
-        """Return a NotSimulated error saying that `call` is unavailable, and suggesting `use` instead."""
+        """Return a NotSimulated error for `call`, an API that is unavailable in a simulation.
+
+        The message recommends the alternative `use`.
+        """
         raise NotImplementedError
 
     async def create_connection(  # type: ignore[override]
@@ -152,7 +155,7 @@ class Server(asyncio.AbstractServer):
             self._listener = None
 
     async def start_serving(self) -> None:
-        """Do nothing: the server accepts connections from its creation."""
+        """Do nothing, because the server has been accepting connections since it was created."""
 
     async def serve_forever(self) -> None:
         if self._listener is None:

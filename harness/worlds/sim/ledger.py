@@ -83,7 +83,7 @@ class WriteTracker:
             attempt.on_fail.append(partial(self._check_failed_writes_had_no_effect, tracked_write))
 
     def record_system_write_request(self, write: Hashable) -> None:
-        """Record a request that the system makes by itself, on behalf of no client operation."""
+        """Record a write request that originates in the system under test, and not in a client operation."""
         self._accounts[write].requests += 1
 
     def record_effect(self, write: Hashable, effect: Hashable, description: str) -> None:

@@ -203,9 +203,10 @@ class SimulatedLoop(NetworkingEventLoopBase):
             self._stopping = True
 
     def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
-        """Return a NotSimulated error saying that `call` is unavailable, and that `use` is the alternative.
+        """Return a NotSimulated error for `call`, an API that is unavailable in a simulation.
 
-        If a simulated process made the call, this also makes the simulation fail with that error.
+        The message recommends the alternative `use`. If a simulated process made the call, this also makes
+        the simulation fail with that error.
         """
         where = find_caller(sys._getframe(1))
         if self.running is None:
@@ -265,10 +266,11 @@ class SimulatedLoop(NetworkingEventLoopBase):
             raise failure
 
     def _refill_ready_queue(self, ready: Any) -> None:
-        """Put the next callbacks to run into `ready`, which is empty.
+        """Fill the empty queue `ready` with the next callbacks to run.
 
-        If a callback of `call_when_idle` is waiting, only that one is added. Otherwise virtual time jumps to
-        the earliest timer, and all timers that are due then are added. Raises Deadlock if there is none.
+        If `call_when_idle` has queued any callbacks, only the first of them is added. Otherwise virtual time
+        jumps to the earliest timer, and all timers that are due then are added. Raises Deadlock if no timer
+        is left.
         """
         if self._when_idle:
             self.call_soon(self._when_idle.popleft(), context=make_harness_context())
@@ -363,7 +365,10 @@ class SimulatedLoop(NetworkingEventLoopBase):
         return super().get_exception_handler() if process is None else process.exception_handler
 
     def default_exception_handler(self, context: ExceptionContext) -> None:
-        """Report an unhandled exception, including one that a process's own handler delegates."""
+        """Report an unhandled exception, to `on_error` if it comes from a simulated process.
+
+        Otherwise asyncio's default handler reports it. A process's own exception handler may also call this.
+        """
         if self.running is not None and self.on_error is not None:
             self.on_error(self.running, context)
         else:
@@ -440,7 +445,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
     def reschedule(self, callbacks: Iterable[Callback]) -> None:
         """Reinsert callbacks into the timer heap after their due times have changed.
 
-        Among timers with equal due times, they fire last, in the given order.
+        They fire after any other timers that have the same due time, and among themselves in the given order.
         """
         anew = {id(callback): callback for callback in callbacks}
         self._queue = [entry for entry in self._queue if id(entry[2]) not in anew]
@@ -597,8 +602,10 @@ class SimulatedLoop(NetworkingEventLoopBase):
 
 
 def find_caller(frame: FrameType | None) -> str:
-    """Return "file:line" of the nearest caller outside this package, skipping the standard library if
-    possible."""
+    """Return the location, as "file:line", of the nearest stack frame outside the simulator's package.
+
+    The search starts at `frame`. A frame in the standard library is used only if there is no other.
+    """
     found = None
     while frame is not None:
         path = Path(frame.f_code.co_filename)

@@ -130,8 +130,8 @@ class Network:
     def estimate_delivered_datagrams(self, link: Link, count: int) -> int:
         """Return how many of `count` datagrams would cross the link on average, without sending any.
 
-        Sending them would break replays: a scenario identifies lost and delayed datagrams by their sequence
-        numbers, and extra datagrams would shift those.
+        Sending real probes would break replays. A replay identifies the datagrams to lose or delay by their
+        sequence numbers, and extra datagrams would shift those numbers.
         """
         wire = self.hosts[link[0]].wires.get(self.hosts[link[1]])
         passes = link not in self._cut if wire is None else wire.is_open()

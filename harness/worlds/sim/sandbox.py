@@ -198,8 +198,9 @@ def _get_calling_process() -> Process | None:
 def _find_random_generator() -> random.Random | None:
     """Return the random number generator for the calling code, or None if it should get real randomness.
 
-    A simulated process has its own generator. While it imports a module, it uses one that is seeded with the
-    module's name instead. The harness, and imports of the standard library, get None.
+    A simulated process normally gets its own generator. During an import, it gets a generator that is seeded
+    with the imported module's name, or None if that module is in the standard library. The harness always
+    gets None.
     """
     process = _get_running_process()
     if process is None:

@@ -338,8 +338,10 @@ class ConnectionEnd(asyncio.Transport):
             self._loop.call_at_ns(self._loop.now_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
 
     def _send_keep_alive(self) -> None:
-        """Send a keep-alive probe if the connection has been idle for long enough, and otherwise reschedule
-        it."""
+        """Send a TCP keep-alive probe if the connection has been idle for long enough.
+
+        Otherwise schedule this check again, for when it will have been.
+        """
         loop = self._loop
         if self._gone:
             return
@@ -355,10 +357,10 @@ class ConnectionEnd(asyncio.Transport):
             self._keep_alive_pending = False
 
     def _handle_keep_alive_timeout(self, heard_ns: int) -> None:
-        """Break the connection because a keep-alive probe got no response.
+        """Break the connection if the peer has not responded since a keep-alive probe was sent.
 
         `heard_ns` is the time of the last contact with the peer before the probe. If there has been contact
-        since, the keep-alive timer is restarted instead.
+        since, the keep-alive timer is restarted.
         """
         if not self._gone:
             self._keep_alive_pending = False

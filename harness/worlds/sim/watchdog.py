@@ -34,9 +34,9 @@ class EndlessCallback(WorldError):
 def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
     """Watch for infinite loops in simulated processes during the block.
 
-    The simulation fails with `EndlessCallback` once a callback has used between one and two times
-    `ENDLESS_SECONDS` of CPU time. Nothing is watched outside the main thread, without `setitimer`, or if
-    SIGVTALRM has a handler already.
+    The simulation fails with `EndlessCallback` once one callback has used too much CPU time: at least
+    `ENDLESS_SECONDS`, and at most twice that. Detection is disabled if the caller is not the main thread, if
+    the platform lacks `setitimer`, or if SIGVTALRM already has a handler.
     """
     if (
         not hasattr(signal, "setitimer")

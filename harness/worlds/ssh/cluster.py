@@ -426,8 +426,8 @@ class SshCluster(DiskFaultCluster):
         """Test whether this machine can reach the host over plain TCP, without an SSH tunnel.
 
         Returns the local IP address of the test connection, or None if the test fails. `greeting` is the
-        host's first message, which has a port and a random token. The port must respond with the token, which
-        proves that no other machine answered.
+        host's first message, which names a test port and a random token. The server on that port must respond
+        with the token, which proves that the connection reached this host.
         """
         if remote.peer is None or remote.peer not in greeting["addresses"]:
             return None
@@ -553,10 +553,10 @@ class SshCluster(DiskFaultCluster):
         return found
 
     async def _upload_agent_if_needed(self, node: str, argv: Sequence[str]) -> None:
-        """Upload the reference system and the required packages, if the command `argv` runs the node's
-        Python.
+        """Upload the Python packages that the node needs, if the command `argv` is a Python program.
 
-        They are uploaded only once per node.
+        They are splitbrain's reference system and the packages that the system under test requires. They are
+        uploaded only once per node.
         """
         if list(argv[:2]) != list(self.get_python_command(node)[:2]):
             return
@@ -630,7 +630,7 @@ class SshCluster(DiskFaultCluster):
         return sorted(own | {one.host.port for one in self._remotes.values()})
 
     def _describe_hosts_without_shaping(self) -> list[str]:
-        """Describe each host that cannot shape links, with the reasons."""
+        """Return one message for each host that cannot delay or drop packets, which says why it cannot."""
         lacking = {node: self._get_unsupported_fault_reasons(node).links for node in self.nodes}
         return [
             f"{self._remotes[node]}: {', and '.join(why)}"

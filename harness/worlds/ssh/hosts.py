@@ -60,15 +60,16 @@ def import_paramiko() -> Any:
 
 
 def read(value: str) -> tuple[Host, ...]:
-    """Return the hosts that `--hosts=value` names. Raises SetupError."""
+    """Parse the value of the `--hosts` option, and return its hosts. Raises SetupError if it is invalid."""
     return load(value).hosts
 
 
 def load(value: str, *, may_query_dns: bool = True) -> HostList:
-    """Return the hosts that `--hosts=value` names, with notes for the user. Raises SetupError.
+    """Parse the value of the `--hosts` option, and return its hosts with notes for the user.
 
-    If `may_query_dns` is false, ssh's `CanonicalizeHostname` option is turned off. A real run must leave it
-    true, or it might connect to other machines than ssh would.
+    Raises SetupError if the value is invalid. If `may_query_dns` is false, ssh's `CanonicalizeHostname`
+    option is turned off. A real run must leave `may_query_dns` true, or a name might resolve to a different
+    machine than it does for ssh.
     """
     notes: list[str] = []
     try:
@@ -196,8 +197,8 @@ class _HostsOptionParser:
     ) -> None:
         """Record the jump hosts (bastions) through which the `unselected` hosts are reached.
 
-        This is needed to recognize a selected host that is really the jump host of an unselected one. `find`
-        looks up a host by name.
+        A selected host may turn out to be one of these jump hosts, and must then be recognized as such.
+        `find` looks up a host by name.
         """
         for name in sorted(unselected):
             with suppress(SetupError):  # a selection is the remedy for hosts that cannot be resolved
@@ -280,10 +281,9 @@ def _parse_ip_address(name: str) -> IPv4Address | IPv6Address | None:
 
 
 def _is_different_machine_from_bastion(host: Host, bastion: Host) -> bool:
-    """Return whether `host` and the jump host `bastion` are different machines despite having the same
-    address.
+    """Return whether `host` and the jump host `bastion`, which have the same address, are different machines.
 
-    That is the case if the address is private, and they are reached through unrelated jump hosts.
+    They are different if the address is private, and the routes to them go through unrelated jump hosts.
     """
     address = _parse_ip_address(host.hostname)
     if address is None or host.jump is None or bastion.command is not None:

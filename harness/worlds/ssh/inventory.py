@@ -89,8 +89,8 @@ class Inventory:
     def sort_groups_by_precedence(self, location: str) -> list[str]:
         """Return the group names from lowest to highest precedence of their variables.
 
-        As in Ansible, they are sorted by nesting depth, then priority, then name. Raises SetupError, which
-        cites the location `location`, if a group contains itself.
+        As in Ansible, they are sorted by nesting depth, then priority, then name. Raises SetupError if a
+        group contains itself. `location` names the inventory in that error's message.
         """
         depths: dict[str, int] = {}
         parents = {

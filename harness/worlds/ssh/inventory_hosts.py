@@ -37,7 +37,7 @@ _CONFIGURED = re.compile(
 
 @dataclass(frozen=True)
 class CandidateHost:
-    """A host that may become a node, before ssh's configuration has been applied to its settings."""
+    """A host as the user specified it, before ssh's configuration has been applied. It may become a node."""
 
     name: str
     target: openssh.SshArguments

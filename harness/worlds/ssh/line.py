@@ -131,8 +131,8 @@ class WatchdogStream:
     def _reconnect(self) -> None:
         """Reconnect to the host's watchdog, retrying for up to `GONE_SECONDS`.
 
-        After that time, the watchdog has ended the run. Even a SetupError is retried, because a connection
-        that breaks during the handshake can look like a refusal.
+        By then the watchdog will have ended the run, so further attempts are useless. Even a SetupError is
+        retried, because a connection that breaks during the SSH handshake can look like a refused login.
         """
         close(self._channel)
         began = time.monotonic()

@@ -222,7 +222,10 @@ def _send_raw_packet(packet: bytes) -> None:
 
 
 def _bind_queues() -> socket.socket:
-    """Return a netlink socket that is bound to all of `_QUEUES`. Raises OSError."""
+    """Return a netlink socket that receives the packets of all netfilter queues in `_QUEUES`.
+
+    Raises OSError if the kernel refuses.
+    """
     kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
     kernel.bind((0, 0))
     kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)

@@ -155,10 +155,10 @@ class SshHostResolver(ExitStack):
         self._texts[path] = text
 
     def resolve(self, name: str, target: SshArguments, location: str, depth: int = 0) -> Host:
-        """Return the host that ssh would connect to with the arguments `target`, and give it the name `name`.
+        """Return the host that ssh would connect to if it were run with the arguments `target`.
 
-        `depth` is the nesting level when a jump host is resolved. Raises SetupError, which cites the location
-        `location`, if the settings are invalid.
+        `name` becomes the host's name. `depth` is the nesting level when a jump host is resolved. Raises
+        SetupError if the settings are invalid. `location` says in that error where the host was specified.
         """
         self._hops = self._hops + 1 if depth else 0
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
@@ -315,12 +315,11 @@ class SshHostResolver(ExitStack):
         return self._caches[config]
 
     def _copy_config(self, config: Path | None) -> str:
-        """Copy the configuration file `config` to a temporary file for ssh to read, and return the copy's
-        path.
+        """Return the path of a temporary copy of the ssh configuration file `config`, for ssh to read.
 
-        If `config` is None, ssh should read its default files, and this normally returns "". But ssh ignores
-        $HOME. So if $HOME was changed, this returns a temporary file that includes $HOME/.ssh/config and the
-        system's configuration.
+        If `config` is None, the result is normally "", which lets ssh read its default files. However, ssh
+        ignores $HOME when it looks for them. If $HOME was changed, the result is therefore a temporary file
+        that includes $HOME/.ssh/config and the system's configuration.
         """
         if config not in self._copies:
             if config is not None:

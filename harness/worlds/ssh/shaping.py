@@ -47,7 +47,7 @@ def explain_why_messages_cannot_be_held() -> str | None:
 
 
 def _probe_shaping_mechanisms(*probes: Callable[[], str | None]) -> Sequence[str]:
-    """Return why each traffic shaping mechanism is unavailable, up to the first one that works.
+    """Try each traffic shaping mechanism until one works, and return the error messages of those that failed.
 
     Each of `probes` tries one mechanism, and returns an error message or None. They run in order, in a child
     process with its own network namespace.
@@ -114,7 +114,7 @@ class TrafficShaper:
 
 
 def remove_all_shaping() -> None:
-    """Remove all of splitbrain's shaping from this host, whichever run installed it."""
+    """Remove the packet delay and loss rules that any splitbrain run has installed on this host."""
     netem.remove_queues(_HANDLE)
     nfqueue.remove_rules()
 

@@ -379,9 +379,10 @@ def _wait_for_init_or_kill(init: int) -> None:
 
 
 class _Watchdog:
-    """The watchdog's event loop, which relays between the init and the harness's current connection.
+    """The watchdog's event loop, which relays data between the node's init process and the harness.
 
-    It must never block, because either side may be waiting for the other's data to be read.
+    The harness may reconnect meanwhile. The loop must never block, because either side may be waiting for the
+    other's data to be read.
     """
 
     def __init__(
@@ -410,7 +411,7 @@ class _Watchdog:
         """Whether a new run is taking over this host."""
 
     def serve(self) -> None:
-        """Relay until the harness or the init is gone, or a new run takes over."""
+        """Relay data between the harness and the node's init, until one is gone or a new run takes over."""
         while self._line.ended is None and self._stream is not None and not self._wanted:
             self._poll_once(HEARTBEAT_SECONDS)
             if self._seconds_since_last_receive() > self._gone:
@@ -418,10 +419,11 @@ class _Watchdog:
                 return
 
     def shut_down(self, cleanup_thread: threading.Thread) -> None:
-        """End the run on this host. `cleanup_thread` is a thread, not yet started, that does the cleanup.
+        """Shut down the node and clean up this host, while keeping the harness informed.
 
-        The init is told to exit, and heartbeats continue during the cleanup. Then the init's stderr is sent
-        to the harness as the reason for the end. Finally, this waits for the harness to disconnect.
+        This tells the node's init process to exit, and starts `cleanup_thread`. Heartbeats continue until
+        that thread ends. The init's stderr is then sent to the harness, as the reason why the run ended.
+        Finally, this waits for the harness to disconnect.
         """
         self._close_init_stream()
         cleanup_thread.start()
@@ -522,8 +524,8 @@ class _Watchdog:
     def _choose_handshake_response(self, name: str) -> bytes:
         """Decide whether to accept a new connection to the watchdog, and return the response code.
 
-        If `name` is this run's name, its harness is reconnecting, and is accepted. A new run that asks for
-        the host is refused, or told to try again if this run may end soon.
+        `name` identifies the connecting run. If it is the current run, its harness is reconnecting, and is
+        accepted. A new run is refused, or told to retry if the current run may end soon.
         """
         if name == self._run:
             return _WELCOME
