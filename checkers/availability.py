@@ -153,10 +153,14 @@ class Availability:
 
 
 def _may_have_recovered_in_time(pairs: Iterable[_Pair], node: str, heal_ns: int, deadline_ns: int) -> bool:
-    """Return whether the node served after `deadline_ns`, and nothing shows that it could not before.
+    """Return whether a node whose first success came late may still have recovered by `deadline_ns`.
 
-    An operation shows that if it began before the node's first successful one, and was pending or failed
-    unconditionally at the deadline or later. A success that was pending at the deadline shows it too.
+    Only the node's operations that began at or after `heal_ns`, the time of the last heal, count. The result
+    is True if both of these hold:
+
+    - the first successful operation began after the deadline;
+    - every earlier operation completed, and none that ended at or after the deadline is a sign of an outage
+      (see `_is_sign_of_outage`).
     """
     for invoke, completion in pairs:
         if invoke.node != node or invoke.time < heal_ns:
@@ -203,10 +207,10 @@ def _find_nodes_with_checkable_recovery(
 
 
 def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
-    """Return the number of successful operations and of all operations, for the verdict's details.
+    """Count the successful operations and all operations, for the verdict's details.
 
-    There is one pair of counts per node, one for the operations that began during a fault, and one for those
-    that began while no fault was active.
+    The two numbers are given for each node, for the operations that began during a fault, and for the
+    operations that began while no fault was active.
     """
     broken = [condition for condition in list_cluster_conditions(history) if not condition.is_fault_free]
     begins = [condition.begin_ns for condition in broken]

@@ -199,8 +199,11 @@ def build_checker_by_name(name: str, elle_command: str | None = None, initial: A
 
 
 def _parse_flag_argument(argument: str, word: str = "") -> bool:
-    """Return True if `argument` is `word`, and False if it is empty. Raises ValueError for any other
-    argument."""
+    """Parse the text after the colon in a checker's name as a flag, and return whether the flag is set.
+
+    The flag is set if `argument` equals `word`, and unset if `argument` is empty. Raises ValueError
+    otherwise.
+    """
     if argument not in ("", word):
         known = f"may only be {word!r}" if word else "must be nothing"
         raise ValueError(f"what follows the colon {known}, not {argument!r}")

@@ -48,11 +48,12 @@ def confirm_in_any_order(
 ) -> tuple[_Result | None, Order | None]:
     """Check that a violation does not depend on the order of events with equal timestamps.
 
-    `found` is the result of `judge(history)`. If it is a violation, `judge` is run again with those events
-    reordered. Return (result, order):
+    `judge` is a function that checks a history, and `found` is its result for `history`. If `found` is a
+    violation, `judge` is run again with the events of equal timestamps reordered. Return one of:
 
-    - `found` and None, if no second check was needed;
-    - the new result and the order of events that produced it, if it confirms or dismisses the violation;
+    - (`found`, None), if no second check was needed;
+    - (the new result, the order of events that produced it), if that result confirms or dismisses the
+      violation;
     - (None, None), if the violation can be neither confirmed nor dismissed.
     """
     if found.valid in ("valid", "unknown") or not history.by_time:

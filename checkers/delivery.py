@@ -53,7 +53,7 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """Checks that a queue loses, duplicates and reorders elements only as far as it is allowed to.
+    """Checks that a queue keeps its guarantees about lost, duplicated and reordered elements.
 
     `guarantee` says how often each element is delivered, such as "at-least-once". `order` says which elements
     must be delivered in the order of their enqueues.
@@ -217,8 +217,7 @@ class _QueueHistory:
 
     @cached_property
     def dequeue_began_at(self) -> _Ints:
-        """For each element, the earliest invocation of a dequeue or drain that returned it, as an event
-        index."""
+        """For each element, the event index at which the first dequeue or drain that returned it began."""
         return self._find_earliest_event_per_element(
             self.taken, self.history.operations.invoke[self.take_row]
         )
@@ -271,7 +270,7 @@ class _QueueHistory:
 
     @cached_property
     def overtaken_elements(self) -> _Ints:
-        """The elements that were delivered only after some element that had been enqueued later.
+        """The elements that were delivered out of order. Each arrived after an element enqueued later.
 
         Elements that were enqueued more than once are ignored.
         """

@@ -284,8 +284,8 @@ class FaultEffectiveness:
     ) -> Evidence | None:
         """Return evidence that a majority of the servers served no request during a fault, or None.
 
-        The majority must have been fully connected, and must have received requests. Call this method only if
-        no operation succeeded during the faults.
+        A majority counts only if its servers could all reach each other, and clients sent requests to them.
+        Call this method only if no operation succeeded during the faults.
         """
         others = [fault for fault in effective if not fault.kind_definition.isolates_nodes]
         for condition in list_cluster_conditions(history):

@@ -117,7 +117,7 @@ def _check_stronger_models(
 
 
 def _select_weakest_models(names: set[str]) -> list[str]:
-    """Return the models that imply no other model in `names`."""
+    """Return the weakest consistency models in `names`: those that imply none of the others."""
     return sorted(one for one in names if not (names - {one}) & consistency.find_implied_models(one))
 
 

@@ -57,10 +57,10 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Locks:
-    """Checker of distributed locks: at most `places` processes may hold a lock at a time.
+    """Checks that at most `places` processes hold a distributed lock at a time.
 
-    If `fencing` is true, it checks that the fencing tokens increase. With `fencing` but without
-    `lease_seconds`, it allows any number of holders.
+    If `fencing` is true, it also checks that the fencing tokens increase. If `fencing` is true and
+    `lease_seconds` is None, any number of holders is allowed.
     """
 
     fencing: bool = False

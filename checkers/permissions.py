@@ -66,7 +66,8 @@ class _AccessAttempt(NamedTuple):
 class _PermissionChange(NamedTuple):
     """An operation that assigns a role, sets a permission, or removes a user, a role or an assignment.
 
-    `modes` has the access modes that the change allows: "rw" for assigning a role, and "" for any removal.
+    `modes` has the access modes ("r" for read, "w" for write) that are allowed after the change. It is "rw"
+    for the assignment of a role, and "" for any removal.
     """
 
     call: Call

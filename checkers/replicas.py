@@ -101,14 +101,16 @@ class Replicas:
 
 
 def _build_details_if_only_lagging(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
-    """Return the `Verdict.details` that mark the replicas' differences as possibly caused by lag alone.
+    """Return `Verdict.details` that let the run excuse differences between replicas as replication lag.
 
-    A replica cannot catch up while its leader or its quorum is down, or while it is itself stuck. The details
-    list the kinds of problem in a run, such as "crash", that would therefore excuse the differences.
-    `comparison` is the result of comparing the replicas.
+    `comparison` is the result of comparing the replicas. A replica cannot catch up while its leader or its
+    quorum is down, or while it is itself stuck. The details list the kinds of problem, such as "crash", that
+    can cause this. The harness withdraws the verdict if the run had one of them.
 
-    Return {} if lag is no excuse. That is so if two nodes hold different values at the same version, or if
-    all nodes answered the comparison and none was stuck after the last fault.
+    Return {} in the two cases that lag cannot explain:
+
+    - two nodes hold different values at the same version;
+    - all nodes answered the comparison, and none was stuck after the last fault.
     """
     if any(_has_version_with_two_values(copies) for copies in comparison["differences"].values()):
         return {}

@@ -387,13 +387,13 @@ class _SetHistory:
 
 
 def _build_lost_element_details(elements: Sequence[_ElementTimeline]) -> dict[str, Any]:
-    """Return the `Evidence.details` that say where in the history the lost `elements` were lost.
+    """Return the `Evidence.details` that locate the loss of `elements` in the history, as event indices.
 
-    The values are event indices. "First" refers to the lost element that was acknowledged earliest.
+    Let E be the lost element whose add was acknowledged first. The details are:
 
-    - "affected": the acknowledgement of each element.
-    - "seen": the last read that saw the first element, if there is one and a later read missed the element.
-    - "missed": the read that first showed that this element was gone.
+    - "affected": the acknowledgement of each element's add.
+    - "missed": the first read that showed that E was gone.
+    - "seen": the last read that returned E. It is left out unless a later read missed E.
 
     Return {} if none of the elements was acknowledged.
     """

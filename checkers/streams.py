@@ -167,7 +167,7 @@ class _StreamScan:
 
 
 class _StreamHistory:
-    """The operations of a history, indexed by message."""
+    """The messages that a history's clients sent to a stream, had acknowledged, and read back."""
 
     def __init__(self, history: History, is_consumed: bool) -> None:
         self.sent: dict[Any, Op] = {}
@@ -288,10 +288,12 @@ def _describe_node_and_time(event: Op) -> str:
 
 
 def _build_affected_event_details(anomalies: Sequence[_Anomaly]) -> dict[str, Any]:
-    """Return the `Evidence.details` with the indices of the events that `anomalies`, all of one kind, affect.
+    """Return the `Evidence.details` that locate `anomalies` in the history, as event indices.
 
-    For lost messages, "affected" has their acknowledgements, and "missed" has the end of a read that lacks
-    the earliest acknowledged one. For any other kind, "affected" has the responses that were wrong.
+    All anomalies must be of one kind. For most kinds, "affected" lists the responses that were wrong.
+
+    For lost messages, "affected" lists their acknowledgements. "missed" is then the completion of a read that
+    lacks the lost message which was acknowledged first.
     """
     if anomalies[0].kind == "lost":
         first = min(anomalies, key=lambda one: one.events[0].index)

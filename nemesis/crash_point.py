@@ -144,11 +144,12 @@ class CrashPointNemesis:
 async def _find_nodes_that_may_hold_lost_record(
     environment: Environment, plan: Mapping[str, Any]
 ) -> list[str]:
-    """Return the other nodes that may still have a record, such as a vote, which the crashed nodes lost.
+    """Return the surviving nodes that may have a copy of a record, such as a vote, that was lost in a crash.
 
-    `plan` describes the crash-point fault. If `plan["record"]` is "any", the result is all servers except the
-    crashed nodes and the leader that the fault deposed. Otherwise it is only the current leader, if there is
-    one.
+    `plan` describes the crash-point fault, and `plan["record"]` is the type of record.
+
+    - If the type is "any", return all servers except the crashed nodes and the leader that the fault deposed.
+    - For any other type, return only the current leader, or [] if there is none.
     """
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.restrict_to_datacenter_of(away[0]) if away else environment.options

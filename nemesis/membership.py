@@ -115,8 +115,11 @@ class MembershipNemesis:
     async def _apply_membership_change(
         self, environment: Environment, system: Any, change: str, nodes: Sequence[str]
     ) -> bool:
-        """Apply a membership change to the nodes. Return False if it was a leadership hand-over that failed,
-        and otherwise True."""
+        """Apply the membership change named `change`, such as "replace", to the nodes.
+
+        Return whether it took place. Only a leadership transfer ("hand-over") reports a failure by returning
+        False. Any other change raises an exception if it fails.
+        """
         cluster = environment.cluster
         match change, nodes:
             case "hand-over", [node]:

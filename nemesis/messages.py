@@ -25,8 +25,8 @@ _RELEASED_PIECES = 40
 class LinkMessageHolder:
     """Holds back the messages on some links, and later releases them in a random order.
 
-    `owner` names this hold in `set_link_shapes`, so that other nemeses' faults on the same links stay in
-    effect.
+    `owner` identifies this object to `set_link_shapes`, which combines the hold with any faults that other
+    nemeses have put on the same links.
     """
 
     def __init__(self, owner: str) -> None:

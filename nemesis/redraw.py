@@ -38,10 +38,10 @@ SPARE_TURN_SECONDS = 4.0
 
 
 class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
-    """A wrapper around a fault schedule that retries a fault if it had no running node to hit.
+    """A wrapper around a fault schedule that retries a fault which missed because no node was running.
 
-    The schedule is suspended until a node has been restarted. Then the fault is repeated, and the schedule
-    continues.
+    After such a miss, the schedule pauses until a node has been restarted. The fault is then repeated, and
+    the schedule continues.
     """
 
     late: int = 0
@@ -96,11 +96,14 @@ def _has_operation_started_nodes(completed: Op) -> bool:
 def build_package_with_fallback_schedules(
     make: Callable[[FaultTiming, Random], Package], timing: FaultTiming, stream: str
 ) -> Package:
-    """Build a package (a nemesis and its schedule) with `make`, and add short fallback schedules as its
-    `spare` field.
+    """Call `make` to build a package (a nemesis and its schedule), and add ways to repeat faults that miss.
 
-    If a kind of fault had no effect during the main phase, the run injects it again with a fallback schedule.
-    The string `stream` seeds the random choices.
+    - The package's field `spare` gets short fallback schedules. The run uses one if a kind of fault had no
+      effect during the main phase.
+    - Unless `timing.alone` is set, a fault that finds no running node is retried (`RetryingFaultSchedule`).
+
+    If `timing.duration` is set, a fault that starts late also keeps its length
+    (`DurationPreservingSchedule`). The string `stream` seeds the random choices.
     """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):

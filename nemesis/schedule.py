@@ -54,7 +54,7 @@ _LATEST_START, _LATEST_STOP = 0.15, 0.97
 
 @dataclass(frozen=True, slots=True)
 class FaultTiming:
-    """The constraints on the schedule of one kind of fault."""
+    """The settings for scheduling one kind of fault: its frequency, its duration and its targets."""
 
     time_limit: float
     """Seconds of the main phase."""

@@ -267,7 +267,7 @@ def _describe_plan(plan: SyscallValue) -> str:
 def build_syscall_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
-    """Return the nemesis and schedule for holds and kills at system calls."""
+    """Return the nemesis and schedule for faults that delay a system call, or kill the node during one."""
     return _build_package(SYSCALL, ACTIONS, nodes, timing, random)
 
 

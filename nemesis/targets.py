@@ -81,7 +81,7 @@ async def choose_leader(environment: Environment, target: str = LEADER) -> tuple
 
 
 def choose_one_node(environment: Environment) -> str:
-    """Choose the node for a network fault whose target is `one`. A running node is preferred."""
+    """Choose the single node that a network fault with the target "one" hits. Prefer a running node."""
     cluster, random = environment.cluster, environment.random
     node = environment.one or random.choice(cluster.nodes)
     running = [other for other in cluster.nodes if cluster.is_process_running(other)]
@@ -146,7 +146,7 @@ async def _await_leader_loss(environment: Environment) -> None:
 
 
 async def fetch_current_leader(environment: Environment) -> str | None:
-    """Return the leader of the fault's datacenter, if the system names one in time."""
+    """Return the leader of the datacenter that a fault hits, or None if the system names none in time."""
     return await environment.lookups.find_leader(
         environment.system, environment.cluster, choose_datacenter(environment)
     )
@@ -155,10 +155,9 @@ async def fetch_current_leader(environment: Environment) -> str | None:
 async def describe_nodes_without_disk_writes(
     environment: Environment, nodes: Sequence[str]
 ) -> dict[str, Any]:
-    """Return a field for the history, {"unwritten": [...]}, that lists those of `nodes` that never wrote to
-    disk.
+    """Return {"unwritten": [...]} with those of `nodes` that have never written to disk, or {} if all have.
 
-    Return {} if all have written. A fault cannot make such a node lose data, because it has none.
+    The result is recorded in the history, because a fault cannot make such a node lose data.
     """
     found = [node for node in nodes if not await environment.cluster.has_written_to_disk(node)]
     return {"unwritten": found} if found else {}

@@ -55,8 +55,8 @@ class Anomaly(NamedTuple):
 def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
     """Return one piece of evidence for each kind of anomaly, built from the first anomaly of that kind.
 
-    The kinds keep their order of first appearance. Each piece's `details["affected"]` covers all anomalies of
-    its kind: it has the event index of each one's offending operation.
+    The result is ordered by each kind's first appearance in `anomalies`. In each piece of evidence,
+    `details["affected"]` lists the event index of the offending operation of every anomaly of that kind.
     """
     first: dict[str, Anomaly] = {}
     affected: dict[str, set[int]] = {}

@@ -44,7 +44,7 @@ def compute_max_rounding_error(values: Collection[float], addition_count: int) -
 
 
 def has_excess_digits(value: float) -> bool:
-    """Return whether a float has more than `DIGITS` digits, which suggests accumulated rounding error."""
+    """Return whether a float has more than `DIGITS` significant digits, a sign of rounding error."""
     return isinstance(value, float) and float(f"{value:.{DIGITS}g}") != value
 
 

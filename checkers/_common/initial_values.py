@@ -148,10 +148,10 @@ def _find_first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
 
 
 def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
-    """Return a copy of the verdict that states which initial values were inferred in order to reach it.
+    """Return a copy of the verdict that also reports the initial values which the checker inferred.
 
-    `initial` maps keys to those values. If they are not all equal, the guess is too doubtful, so a passing
-    verdict becomes `unknown`.
+    `initial` maps each key to its inferred value. If the keys' values differ from each other, the inference
+    is too doubtful to rely on, so a passing verdict becomes `unknown`.
     """
     if not initial:
         return verdict

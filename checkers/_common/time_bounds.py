@@ -20,18 +20,18 @@ NEEDS_QUORUM = (*NEEDS_RUNNING_NODES, "recovery")
 def build_details_if_only_late(
     evidence: Sequence[Evidence], timed_kinds: Collection[str], problems: Sequence[str]
 ) -> dict[str, list[str]]:
-    """Return the `Verdict.details` that mark a verdict whose only violations are missed time bounds.
+    """Return `Verdict.details` that let the run excuse a verdict whose only violations are missed deadlines.
 
-    `timed_kinds` are the kinds of evidence that report a missed time bound. `problems` are the kinds of
-    problem in a run, such as "crash", that excuse lateness. The run withdraws a marked verdict if it had such
-    a problem.
+    `timed_kinds` are the kinds of evidence that report a missed deadline. `problems` are the kinds of
+    problem, such as "crash", that can explain a delay. The details list `problems`, and the harness withdraws
+    the verdict if the run had one of them.
 
-    Return {} if there is no evidence, or if some evidence is of another kind.
+    Return {} if there is no evidence, or if any evidence has a kind that is not in `timed_kinds`.
     """
     is_only_late = bool(evidence) and all(one.kind in timed_kinds for one in evidence)
     return {EXCUSED_BY: list(problems)} if is_only_late else {}
 
 
 def is_connection_error(error: object) -> bool:
-    """Return whether an operation's error says that the run or its HTTP client could not reach the node."""
+    """Return whether an operation's error message says that no connection to the node could be made."""
     return any(part in str(error) for part in ("no client", "nothing listens on port"))

@@ -74,10 +74,11 @@ class BaseConsistencyModelChecker:
             return ModelCheckResult({}, str(error))
 
     def check_guarantees_together(self, models: Collection[str]) -> ModelCheckResult:
-        """Check that one order of each key's writes satisfies the session guarantees of all `models` at once.
+        """Check that the history satisfies the session guarantees of all `models` at the same time.
 
-        Session guarantees are read-your-writes, monotonic reads and the like. The combination can be violated
-        even if each model holds on its own, because each may need a different order.
+        Session guarantees are read-your-writes, monotonic reads and the like. A guarantee holds if some order
+        of each key's writes satisfies it. Two guarantees may need different orders, so their combination can
+        be violated although each holds on its own.
         """
         implied = {
             model: consistency.find_implied_models(model).intersection(guarantees.GUARANTEES)

@@ -206,11 +206,13 @@ def build_version_orders(
 
 @njit(cache=True, nogil=True)
 def _is_right_after_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
-    """Return whether the element of `append` directly follows the one that its transaction appended before.
+    """Return whether an appended element directly follows its transaction's previous element in the list.
 
-    Only appends to the same list count. The result is also True if `append` is the transaction's first append
-    to that list. `append` is the index of a micro-operation, and `position` has the position of each append's
-    element in its list.
+    For example, if a transaction appends 1 and then 2, the result for the second append is True in [1, 2],
+    and False in [1, 9, 2]. It is always True for a transaction's first append to a list.
+
+    `append` is the index of a micro-operation, and `position` has the position of each append's element in
+    its list.
     """
     before = lists.previous[append]
     while before >= 0 and lists.reads[before]:
@@ -601,10 +603,11 @@ def _have_unread_appends_to_same_key(
 
 @njit(cache=True, nogil=True)
 def _get_isolation_needed_to_prove_commit(lists: ListColumns, transaction: int) -> int:
-    """Return the isolation level that must be assumed to conclude that `transaction` committed.
+    """Return the isolation level that the checker must assume in order to treat `transaction` as committed.
 
-    If `transaction` is `ok`, no assumption is needed, and the result is NONE. Otherwise the only evidence is
-    that its append was read, which proves a commit only under READ_COMMITTED.
+    A transaction that completed as `ok` certainly committed, so the result is NONE. A transaction of unknown
+    outcome counts as committed because another transaction read its append. That reasoning is valid only if
+    uncommitted writes are invisible, so the result is READ_COMMITTED.
     """
     return NONE if lists.ok[transaction] else READ_COMMITTED
 

@@ -482,10 +482,11 @@ def _parse_events(
 
 @njit(cache=True, nogil=True)
 def _record_skipped_field_name(scan_state: ScanState, data: NDArray[np.uint8], token: int) -> int:
-    """Add the name of a skipped event field to `scan_state.fields`, unless it is there already.
+    """Record the name of an event's field that the parser ignores, so that the caller can examine it later.
 
-    `token` is the index of the name's token. Return DONE on success, GROW if the table of strings is full,
-    and UNSUPPORTED_INPUT if there are too many different names.
+    `token` is the index of the name's token. The name is added to `scan_state.fields`, unless it is there
+    already. Return DONE on success, GROW if the table of strings is full, and UNSUPPORTED_INPUT if there are
+    too many different names.
     """
     atom = _intern_string(scan_state, data, token)
     if atom < 0:

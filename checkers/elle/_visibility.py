@@ -134,13 +134,13 @@ def _add_edges_from_observed_writer(
     later_read_by_key: NDArray[np.int64],
     keys: NDArray[np.int64],
 ) -> CommitOrderEdges:
-    """Add the commit-order edges that follow from `read`, given that a transaction's writes appear together.
+    """Add the commit-order edges that `read` implies if a reader sees all of a transaction's writes or none.
 
-    Suppose that `read` got its value from transaction W, which also wrote y. If the same reader got y from
-    another transaction V, then W committed before V.
+    Suppose that `read` got its value from transaction W, which also wrote the key y. If the same reader got y
+    from another transaction V, then W committed before V.
 
     `keys` lists the keys y to consider, and `later_read_by_key[y]` is the reader's read of y. The edges are
-    appended to `edges`. Return that table, or a larger copy if it was full.
+    appended to the table `edges`. Return that table, or a larger copy if it was full.
     """
     writer = reads.writer[read]
     written = writers.keys[writers.begin[writer] : writers.begin[writer + 1]]

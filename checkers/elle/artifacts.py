@@ -86,7 +86,7 @@ def write_anomaly_artifacts(analysis: Analysis, directory: Path, picture_bytes_m
 
 
 def _format_case(case: AnomalyCase) -> str:
-    """Return the summary of a case with one sentence per line."""
+    """Return the summary of one example of an anomaly, with one sentence per line."""
     return case.summary.replace("; ", ";\n").replace(". T", ".\nT").replace(". So each", ".\nSo each")
 
 

@@ -172,7 +172,7 @@ class _NonCycleAnomaly:
 
     @property
     def formatted_missed_initial_value(self) -> str:
-        """The key's initial value as text, if the read should have shown it but did not. Otherwise ""."""
+        """The key's initial value as text if the offending read wrongly lacks that value, or else ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
             gone = columns.elements[columns.low[self.micro] + self.other] == LACKS_INITIAL

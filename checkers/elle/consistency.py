@@ -248,7 +248,7 @@ def find_implied_models(name: str) -> set[str]:
 
 
 def find_implied_anomalies(anomalies: Iterable[str]) -> set[str]:
-    """Return the anomalies and all that they imply."""
+    """Return the names in `anomalies` and those of all anomalies that they imply, as G0 implies G1c."""
     return _find_reachable_names(anomalies, ANOMALY_IMPLIES)
 
 

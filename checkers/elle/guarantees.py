@@ -155,8 +155,10 @@ def check_guarantees_across_keys(
 
 
 def explain_undecided_guarantees(models: Collection[str]) -> str:
-    """Return the message that these session guarantees hold for each key, but could not be decided across
-    keys."""
+    """Return a message that explains why the check of the session guarantees in `models` is inconclusive.
+
+    The guarantees hold for each key on its own, but could not be proved for operations on different keys.
+    """
     return (
         f"one order of versions keeps {', '.join(models)}; "
         f"across keys only {find_model_implying_guarantees(models)} would prove "

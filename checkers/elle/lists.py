@@ -55,7 +55,10 @@ class ListAppendHistory(metaclass=KeepsOldNames):
 
     @classmethod
     def from_transactions(cls, transactions: Transactions) -> ListAppendHistory:
-        """Analyse the transactions. Raises BrokenHistory if an element is appended twice."""
+        """Find the transactions' dependencies, and the anomalies that need no cycle search.
+
+        Raises BrokenHistory if an element is appended to a key twice.
+        """
         keys = len(transactions.keys)
         of, reads, failed, slots, previous, overwritten = index_writes(transactions)
         lists = _lists.ListColumns(

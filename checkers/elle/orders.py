@@ -109,8 +109,8 @@ class CycleUnderAssumedWriteOrder:
 class _WriteOrderRefutation:
     """A proof that some assumptions about the order of writes cannot all be true.
 
-    The field `uses` has the assumptions, and the field `wrong` has a set of forbidden dependency cycles. If
-    the assumptions hold, one of those cycles occurs, however the remaining writes are ordered.
+    The field `uses` has the assumptions, and the field `wrong` has forbidden dependency cycles. If all the
+    assumptions are true, every order of the other writes causes at least one of those cycles.
     """
 
     wrong: tuple[CycleUnderAssumedWriteOrder, ...]
@@ -498,10 +498,11 @@ class _WriteOrderSearch:
         source: int,
         target: int,
     ) -> CycleUnderAssumedWriteOrder:
-        """Return a shortest cycle through `edge`, which follows from the assumed write order `assumption`.
+        """Return a shortest dependency cycle through `edge`.
 
-        `source` and `target` are the edge's nodes in the search graph. The rest of the cycle consists of
-        known dependencies, and of edges that follow from `assumption` or from the assumptions in `closure`.
+        `edge` is a dependency that exists if two writes happened in the order `assumption`. `source` and
+        `target` are the edge's nodes in the search graph. The rest of the cycle consists of known
+        dependencies, and of edges that follow from `assumption` or from the assumptions in `closure`.
         """
         why = {edge: assumption}
         out: dict[int, list[tuple[int, int]]] = {}

@@ -73,7 +73,11 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
 
     @classmethod
     def from_transactions(cls, transactions: Transactions, infers: bool = True) -> RwRegisterHistory:
-        """Analyse the transactions. Raises BrokenHistory if a value is written twice."""
+        """Find the transactions' wr dependencies, and the anomalies that need no cycle search.
+
+        With `infers`, the returned history also infers the order of writes when it builds a dependency graph.
+        Raises BrokenHistory if a value is written to a key twice.
+        """
         keys = len(transactions.keys)
         of, is_read, failed, slots, previous, overwritten = index_writes(transactions)
         registers = _registers.RegisterColumns(
@@ -148,13 +152,11 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         return self, 0 if len(chosen) <= PART_MAX else level
 
     def _add_adjacent_and_concurrent_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """Return a copy of the mask `selected` that also includes the related transactions.
+        """Return a copy of the mask `selected`, extended by two groups of transactions.
 
-        These are added:
-
-        - each transaction that read from a selected transaction, or that a selected transaction read from;
-        - all transactions that ran between the first invocation and the last completion of the selected ones,
-          unless more than PART_MAX transactions ran in that period.
+        - Each transaction that read from a selected transaction, or that a selected transaction read from.
+        - Each transaction that overlaps the period from the first invocation to the last completion of the
+          selected transactions. This group is left out if it has more than PART_MAX transactions.
         """
         transactions, registers = self.transactions, self.registers
         reads = self.reads[self.saw[self.reads] >= 0]

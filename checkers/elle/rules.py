@@ -18,7 +18,7 @@ Name = Literal["order", "cycles", "visibility", "guarantee", "split transactions
 
 
 class CheckMethodTableRow(NamedTuple):
-    """The documentation of one method of checking consistency models: a row of a table in the manual."""
+    """The manual's description of one algorithm for checking consistency models: its scope and its cost."""
 
     looks: str
     """What the method checks."""

@@ -94,7 +94,7 @@ def find_violations(history: HistoryWithDependencies, model: str) -> dict[str, l
 
 
 class _VisibilityGraphs:
-    """The two graphs over the transactions from which the visibility checks start.
+    """Two graphs of transactions that are needed to work out which writes each transaction must see.
 
     The graph `reading` has an edge from each writer to its readers. The graph `order` has an edge from A to B
     if A is known to have committed before B. If `sessions` is true, both also link each client's transactions

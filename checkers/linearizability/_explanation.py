@@ -183,13 +183,14 @@ class ZoneExplainer:
         return values
 
     def _find_cas_rows_whose_writer_is_not_in_evidence(self, evidence_operations: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets in the evidence whose expected value has no write in the evidence.
+        """Return the compare-and-sets that a diagram of `evidence_operations` must assume to be legal.
 
-        `evidence_operations` has the operations that a diagram will draw. The diagram must assume that the
-        returned compare-and-sets are legal, because it cannot show where their expected values came from.
+        The diagram cannot show where a compare-and-set's expected value came from in two cases:
 
-        A compare-and-set is also returned if its expected value was written more than once, because it is
-        then unknown which write it saw. The result has rows of `History.operations`.
+        - the write of that value is not among `evidence_operations`;
+        - the value was written more than once, so it is unknown which write the compare-and-set saw.
+
+        The result has rows of `History.operations`.
         """
         trusted = [
             one
@@ -463,7 +464,7 @@ class ZoneExplainer:
         return int(witness)
 
     def _has_later_observed_write(self, writer: int) -> bool:
-        """Return whether any observed value comes from a write that began after `writer` completed."""
+        """Return whether a write that began after the write `writer` completed had its value observed."""
         columns = self.columns
         writes = columns.written[self.mine] >= 0
         later = self.mine[writes & (columns.start[self.mine] > columns.finish[writer])]

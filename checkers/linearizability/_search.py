@@ -68,7 +68,7 @@ Shorts = NDArray[np.int32]
 
 @dataclass(frozen=True, slots=True)
 class SearchProblem:
-    """The input of a search: the operations on one object, as columns of equal length in invocation order."""
+    """The input of a linearizability search: one object's operations, as columns in invocation order."""
 
     kind: NDArray[np.int8]
     observed: Ints
@@ -105,7 +105,7 @@ Verdict = Literal["linearizable", "not linearizable", "out of time", "out of mem
 
 @dataclass(frozen=True, slots=True)
 class SearchResult:
-    """The outcome of a search."""
+    """The outcome of a linearizability search: the verdict, and how far the search got."""
 
     verdict: Verdict
     configurations: int

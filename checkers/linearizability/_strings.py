@@ -63,7 +63,11 @@ class MisplacedAppend:
 
 @dataclass(frozen=True, slots=True)
 class TranslatedKvKeys:
-    """The keys of a `kv` history, grouped by how they can be checked."""
+    """The result of translating the keys of a `kv` history to registers.
+
+    Each key either has one translation, has several, shows a violation, or cannot be translated and needs the
+    general linearizability search.
+    """
 
     known: list[RegisterOperations]
     """At most one `RegisterOperations`, with all keys on which the creator of every node is known."""

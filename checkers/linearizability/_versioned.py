@@ -80,11 +80,11 @@ def check_versions(history: History, columns: RegisterOperations) -> tuple[Bytes
 def may_evidence_contradict_version_numbers(
     history: History, columns: RegisterOperations, evidence: Evidence
 ) -> bool:
-    """Return whether `evidence` may show a second violation, one of version numbers, by accident.
+    """Return whether the operations in `evidence`, without the blamed one, contradict their version numbers.
 
-    `_zones` builds evidence from values alone, and ignores the version numbers that operations report. This
-    function leaves out the operation that the evidence blames, and checks the remaining operations of the
-    evidence against their version numbers.
+    Evidence should show a single violation, which disappears once the blamed operation is removed. But
+    `_zones` chooses the evidence from values alone, and ignores the version numbers that operations report.
+    Its evidence may therefore contain a second violation.
     """
     invoked = history.operations.invoke[columns.row]
     rest = columns.select_operations(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))

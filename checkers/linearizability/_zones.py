@@ -146,11 +146,11 @@ def check_zones(columns: RegisterOperations) -> tuple[Bytes, Shorts, Ints]:
 
 
 def extract_contradicting_pair(result_code: int, proof_operations: Sequence[int]) -> tuple[int, int]:
-    """Return the two operations (earlier, later) at the core of a violation that `check_zones` found.
+    """Return the two operations (earlier, later) that contradict each other in a linearizability violation.
 
-    `result_code` is the key's result code, and `proof_operations` has the operations that prove it. `earlier`
-    completed, and `later` then ignored its effect. `earlier` is -1 if `later` would be illegal at any time,
-    like a read of a value that was never written.
+    `earlier` completed, and `later` then ignored its effect. `earlier` is -1 if `later` would be illegal at
+    any time, like a read of a value that was never written. `result_code` and `proof_operations` are what
+    `check_zones` returned for the key.
     """
     if result_code == CONFLICT:
         return proof_operations[2], proof_operations[1]

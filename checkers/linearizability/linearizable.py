@@ -221,8 +221,7 @@ def _build_unknown_verdict(summary: str) -> Verdict:
 
 @dataclass(frozen=True, slots=True)
 class _SearchTask:
-    """The operations on one key that no fast algorithm could decide, so the general search must check
-    them."""
+    """One key's operations, to be checked by the linearizability search because no fast algorithm could."""
 
     key: int
     rows: NDArray[Any]

@@ -101,7 +101,7 @@ class _WriteChain:
 
 
 class _Version:
-    """A written value, tracked from the invocation of its write."""
+    """One value of a register. The checker creates this record when the value's write is invoked."""
 
     __slots__ = ("chain", "made_from", "open", "replaced", "start", "value")
 
@@ -355,8 +355,10 @@ class OnlineRegisterChecker(metaclass=KeepsOldNames):
         self.gave_up = self.gave_up or f"event {op.index}{where}: {why}"
 
     def _discard_old_versions(self, now: int) -> None:
-        """Free the records of overwritten values. Schedule the next cleanup so that its cost per write stays
-        constant.
+        """Free the records of overwritten values that no operation can still observe.
+
+        The next cleanup waits for at least as many writes as there are records left, so that the amortized
+        cost per write is constant.
         """
         starts = [
             begun if isinstance(begun, int) else begun.start

@@ -33,8 +33,8 @@ class ServiceInstance:
     def is_on_possibly_replaced_node(self, membership: MembershipHistory, end_ns: int) -> bool:
         """Return whether a fault may have replaced the node on which this service instance is registered.
 
-        Any fault with unknown effects may have done so, if it was active while the instance was registered.
-        Only the time up to `end_ns` counts.
+        The result is True if a fault with unknown effects was active while the instance was registered, and
+        began no later than `end_ns`.
         """
         return any(
             condition.vague

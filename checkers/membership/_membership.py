@@ -247,13 +247,13 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
 def _mark_node_dead_after_graceful_leave(
     conditions: list[ClusterCondition], departure: GracefulLeave
 ) -> Iterator[ClusterCondition]:
-    """Yield the cluster `conditions`, changed so that the node of `departure` counts as dead while away.
+    """Yield the cluster states in `conditions`, changed so that a node that left gracefully counts as dead.
 
-    The node left gracefully. It is dead from the end of its leave until it starts to rejoin.
+    `departure` names the node. It counts as dead from the end of its leave until it starts to rejoin.
 
-    While the leave or the rejoin is in progress, it is unknown whether the node is running. So no state
-    covers such a period. Instead, two states of zero duration are yielded: the old state at the period's
-    start, and the new state at its end.
+    While the leave or the rejoin is in progress, it is unknown whether the node is running, so no state
+    covers that period. Instead, two states of zero duration are yielded: the old state at the period's start,
+    and the new state at its end.
     """
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone

@@ -188,8 +188,11 @@ class Gossip:
         component: frozenset[str],
         findings: _GossipFindings,
     ) -> None:
-        """Check that connected agents agree, within `converge` seconds, on whether a member has left or has
-        failed."""
+        """Check that connected agents agree that a member has left.
+
+        Once one agent in `component` lists a member as "left", no agent in `component` may still list that
+        member as "failed" `converge` seconds later.
+        """
         # An earlier view may be outdated, for example if it dates from the other side of a partition.
         settled_ns = period.begin_ns + _to_nanoseconds(self.converge)
         outside = sorted(set(membership.nodes) - component)
@@ -220,7 +223,11 @@ class Gossip:
     def _check_graceful_leave(
         self, membership: MembershipHistory, departure: GracefulLeave, findings: _GossipFindings
     ) -> None:
-        """Check that the agents which were connected to a departing member do not see it as failed."""
+        """Check that a member which left gracefully is not listed as "failed".
+
+        Only the agents that were connected to the member while it left are checked. They get `converge`
+        seconds to learn of the leave.
+        """
         if departure.left_ns is None:
             return
         since = departure.left_ns + _to_nanoseconds(self.converge)

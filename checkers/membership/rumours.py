@@ -178,7 +178,11 @@ class _UserEventCheck:
     unseen: int = 0
 
     def check_reports_of_delivered_events(self) -> None:
-        """Check that agents deliver only fired events, deliver none twice, and forget none."""
+        """Check each agent's lists of the user events that it has delivered.
+
+        A list must have only events that a client fired, and none twice. It must also have every event of the
+        agent's previous list, unless the agent may have restarted or left in between.
+        """
         begun = {one.name: one for one in self.fired}
         last: dict[str, _DeliveredEventsReport] = {}
         reported: set[tuple[str, Any]] = set()

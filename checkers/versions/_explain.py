@@ -60,9 +60,9 @@ class VersionDescriber:
         return int(self.history.operations.invoke[self.versions.registers.row[operation]])
 
     def add_writers_of_observed_values(self, operations: list[int], offending_operation: int) -> list[int]:
-        """Return `operations` plus the writes whose values they read, to give the evidence some context.
+        """Return `operations`, extended by the writes whose values they read, as context for the evidence.
 
-        The write that `offending_operation` read is not added.
+        Nothing is added for `offending_operation`, the operation that the evidence blames.
         """
         observed = [
             int(self.versions.registers.observed[one])

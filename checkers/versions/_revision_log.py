@@ -69,10 +69,10 @@ class Read(NamedTuple):
     """For a read with a limit, the number of keys that the store counted."""
 
     def is_key_within_result_limit(self, key: str) -> bool:
-        """Return whether this read's limit on the number of results cannot have cut off `key`.
+        """Return whether this read, whose number of results may be limited, must show `key` if it exists.
 
-        That is so if the read has no limit, returned fewer keys than its limit, or returned `key` or a later
-        key. If the result is True and the key exists, the read must show it.
+        The result is True if the read has no limit, returned fewer keys than its limit, or returned `key` or
+        a key that sorts after it.
         """
         return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 

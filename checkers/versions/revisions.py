@@ -142,8 +142,8 @@ def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[
     An operation's revision must be at least as high as every revision that was returned before the operation
     began. For a write that changes something, it must be strictly higher.
 
-    A read that breaks this rule is reported as a stale read. But if `fresh` is set and the read's own node
-    had already returned a higher revision, it is reported as a decreasing revision.
+    A read that breaks this rule is normally reported as a stale read. With `fresh`, it is reported as a
+    decreasing revision instead if the node that served it had itself returned a higher revision before.
     """
     writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
     seen = [
@@ -335,9 +335,10 @@ def _check_progress_and_cancellation(log: RevisionLog, watch: Watch) -> Iterator
 
 
 def _check_progress_not_before_watch_start(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
-    """Yield an anomaly for the watch's first progress notification with a revision below `watch.start - 1`.
+    """Yield an anomaly if a watch reports progress to a revision that lies before the watch's start.
 
-    A client that resumed the watch from that revision would start too early.
+    The lowest legal revision is `watch.start - 1`. A client that resumed from a lower one would receive
+    changes that it never requested. Only the first such progress notification is reported.
     """
     for call, _, progress, _ in watch.notifications:
         if progress is not None and watch.start is not None and progress < watch.start - 1:

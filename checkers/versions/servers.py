@@ -181,7 +181,7 @@ def find_server_incarnation_per_operation(
 
 
 class _EvidenceBuilder:
-    """Builds the evidence for violations by servers."""
+    """Builds the evidence that one server's reads were not monotonic or showed no consistent prefix."""
 
     def __init__(self, versions: VersionHistory, nodes: list[str]) -> None:
         self.versions = versions

@@ -97,7 +97,7 @@ class CallColumns:
         return self.history.results(self.operations.take(which))
 
     def describe(self, at: int) -> str:
-        """Describe the operation at this position for a message."""
+        """Return a description of the operation at position `at`, for use in a message."""
         return describe.describe_operation(self.history, int(self.rows[at]))
 
     def build_violation(self, kind: str, summary: str, positions: Iterable[int], stuck: int) -> Violation:

@@ -113,10 +113,10 @@ class ContainerHistory:
         return [int(at) for at in both if at >= 0]
 
     def describe_missing_elements(self, missing: Sequence[int], crashed_removals: Sequence[int]) -> str:
-        """Format the `missing` elements (inserted, but never seen removed) for an error message.
+        """Return a phrase that lists the `missing` elements: those inserted, but returned by no removal.
 
-        If there are removals of unknown outcome (`crashed_removals`), add that these can account for at most
-        `len(crashed_removals)` elements.
+        `crashed_removals` lists the removals of unknown outcome. If there are any, the phrase also says how
+        many of the missing elements they may have removed.
         """
         names = ", ".join(self.format_element(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
