@@ -366,9 +366,9 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
 
 
 def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
-    """Return whether the system may serve stale reads for a while, under this promise and these options.
+    """Return whether the system is allowed to serve stale reads, given its promise and the run's options.
 
-    If so, a write that only becomes visible late can look like a lost write.
+    Checkers need to know, because a write that a stale read misses can look like a lost write.
     """
     if promise is None:
         return False
@@ -378,10 +378,10 @@ def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
 
 
 class _TimeBoundChecker:
-    """A wrapper for a checker that can mistake a slow system for a faulty one.
+    """A wrapper for a checker whose violations may be caused by a slow machine instead of a bug.
 
-    It marks the violations that depend on timing as excused by `--speed`, which makes the machine seem slower
-    to the cluster.
+    With `--speed`, the machine seems slower to the cluster. The wrapper therefore adds "speed" to the
+    possible excuses of an invalid verdict, unless some of its evidence does not depend on timing.
     """
 
     def __init__(self, checker: Checker) -> None:

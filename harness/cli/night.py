@@ -74,7 +74,10 @@ def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "on
 
 
 def create_worker_pool(options: argparse.Namespace) -> WorkerPool:
-    """Return the machines that `--on` and `--jobs` choose. Raises PlanError, DaskClusterUnavailable."""
+    """Return a pool of `--jobs` local workers, or of the Dask workers at the address given with `--on`.
+
+    Raises PlanError or DaskClusterUnavailable.
+    """
     from splitbrain.harness.night.dask import DaskWorkerPool
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.night.process import FixedLocalPool

@@ -60,10 +60,11 @@ _SILENCE_SECONDS_MAX = 15.0
 
 
 def find_script_source(path: Path) -> Path | None:
-    """Return the input from which `splitbrain shrink` can search for a fault script, given the user's `path`.
+    """Resolve the `path` given to `splitbrain shrink` to the input for a fault script search.
 
-    That is the directory of a run on real processes, or a scenario file that has a fault script. Return None
-    for a simulated run or any other scenario, which is shrunk operation by operation.
+    Return the run's directory if `path` is a run on real processes, and `path` if it is a scenario file with
+    a fault script. Return None for a simulated run or any other scenario, because those are shrunk by
+    removing operations instead.
     """
     directory = path.parent if path.name == "scenario.json" and (path.parent / "test.json").exists() else path
     if not directory.is_dir():
@@ -218,9 +219,10 @@ def _print_progress(line: str) -> None:
 
 
 class _SearchProgress:
-    """A reporter of a script search's progress.
+    """A progress reporter for the search for a fault script.
 
-    When the best script or its numbers of runs and failures change, it prints a line and saves the script.
+    It prints a line and saves the best script whenever that script or its trial counts change, and also after
+    a long silence.
     """
 
     def __init__(self, search: ScriptSearch, out: Path) -> None:

@@ -152,7 +152,7 @@ class ClusterCondition:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault from its beginning to its end."""
+    """One injected fault, such as a partition, with the times at which it began and ended."""
 
     kind: str
     """The name in its functions after `start-` and `stop-`, such as "partition" or "kill"."""
@@ -288,7 +288,7 @@ ANY_NODE = "*"
 
 
 def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
-    """Map each node to the time, in seconds, of the first fault on it that no system has to survive.
+    """Map each node to the time, in seconds, of its first fault that the system is not required to survive.
 
     The time is that of the fault's invocation. A fault is listed under the key `ANY_NODE` if its victims are
     unknown, if its kind is unknown, or if the operation that started it did not succeed.
@@ -310,9 +310,10 @@ def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
 
 
 def is_node_exit_excused_by_fault(fault_times: Mapping[str, float], node: str, at: float) -> bool:
-    """Return whether `node` may exit at the time `at`, because a fault that it need not survive came before.
+    """Return whether a fault that `node` is not required to survive hit it at or before the time `at`.
 
-    `fault_times` is the result of `find_unsurvivable_fault_times`.
+    An exit of the node at that time is then not a bug. `fault_times` is the result of
+    `find_unsurvivable_fault_times`.
     """
     return any(name in fault_times and fault_times[name] <= at for name in (node, ANY_NODE))
 

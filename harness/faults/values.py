@@ -40,7 +40,10 @@ class _CrashPointValue(_NodeListValue):
 
 
 class SyscallValue(_NodeListValue):
-    """A fault at a system call. The first fields are those of `worlds.file_calls.SyscallFault`."""
+    """The parameters of a fault that is injected at a system call, as a nemesis operation's value.
+
+    The fields from `call` to `hold` mean the same as in `worlds.file_calls.SyscallFault`.
+    """
 
     call: Call
     file: Annotated[str, msgspec.Meta(min_length=1, max_length=4096)]

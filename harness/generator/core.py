@@ -214,8 +214,11 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         return 1 << self.concurrency
 
     def is_free(self, process: int | str) -> bool:
-        """Return whether the process can start an operation: it has not been replaced, and its thread is
-        idle."""
+        """Return whether the process can start an operation.
+
+        It can if its thread is idle, and the thread has not moved on to a new process after an `info`
+        outcome.
+        """
         if isinstance(process, str):
             return process == NEMESIS and bool(self.free & self.nemesis_mask)
         thread = process % self.concurrency

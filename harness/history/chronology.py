@@ -66,8 +66,8 @@ def sort_events_by_time(table: EventTable) -> None:
     The times are unusable if they decrease within one process, or if they decrease anywhere while some are
     missing. Unusable times are discarded, and the events stay in the order of the file's lines.
 
-    Raises BrokenHistory if the times are unusable and also contradict the lines on which operation came
-    first.
+    Raises BrokenHistory if the times are unusable, and the times and the line order also disagree about which
+    of two operations came first.
     """
     untimed = table.time.count(None)
     if untimed:

@@ -32,7 +32,7 @@ _Value = TypeVar("_Value")
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """The fields of the events, except their values, as columns of equal length."""
+    """A history's events in columnar form: one numpy array for each field except `value`."""
 
     time: NDArray[np.int64]
     type: NDArray[np.int8]
@@ -52,7 +52,7 @@ class Columns:
 
 @dataclass(frozen=True, slots=True)
 class Values:
-    """The values of the events, as columns of equal length."""
+    """The `value` fields of a history's events, encoded as numpy arrays with one entry per event."""
 
     kind: NDArray[np.int8]
     """PLAIN, PAIR or OTHER. An OTHER value must be read from the event's `Op`."""
@@ -97,7 +97,7 @@ def encode_process(process: int | str) -> int:
 
 
 def build_value_columns(values: Sequence[Any]) -> Values:
-    """Convert the values of events to columns."""
+    """Encode the `value` fields of a history's events as numpy arrays."""
     count = len(values)
     kind = np.full(count, PLAIN, np.int8)
     second = np.zeros(count, np.int64)

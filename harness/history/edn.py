@@ -348,7 +348,7 @@ def _parse_character(name: str) -> str:
 
 
 def is_keyword(text: str) -> bool:
-    """Return whether the text, with its colon, is a legal keyword."""
+    """Return whether the text is a valid EDN keyword, such as ":read". It must include the colon."""
     return text[:1] == ":" and _KEYWORD.fullmatch(text) is not None
 
 

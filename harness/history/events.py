@@ -129,7 +129,7 @@ def _check_records_are_maps(records: ParsedRecords, options: ReadOptions) -> Non
 
 
 def _build_table(fields: FieldRoles) -> EventTable:
-    """Convert records that each describe one event to a table of events."""
+    """Build an `EventTable` from a file that has one record per event, instead of one per operation."""
     records = fields.records
     type_ = _read_event_types(fields)
     fields.assign_roles(EVENT)
@@ -212,9 +212,9 @@ def _read_event_types(fields: FieldRoles) -> list[str]:
 
 
 def _assign_process_numbers(table: EventTable) -> None:
-    """Give every named client process a number.
+    """Replace the names of client processes, such as "alice", by integers, in place.
 
-    A named process whose events are all `info` is taken to be the nemesis.
+    If a process has a name and all its events have the type `info`, it is treated as the nemesis.
     """
     process = table.process
     if set(map(type, process)) != {int} or min(process) < 0:

@@ -156,7 +156,10 @@ def _extract_etcd_value(value: Any) -> Any:
 
 
 def has_operation_records(fields: FieldRoles) -> bool:
-    """Return whether each record is a whole operation with a start and an end."""
+    """Return whether the file has one record per operation instead of one per event.
+
+    Such a record has a start time and an end time.
+    """
     for role in ("start", "end"):
         if not fields.has_role(role) and not fields.find_unassigned_fields(OPERATION[role]):
             return False
@@ -287,7 +290,7 @@ def _determine_outcomes(
 
 
 def _extract_arguments_and_results(fields: FieldRoles, f: list[Any]) -> tuple[list[Any], list[Any]]:
-    """Return the value of each invocation and of each completion."""
+    """Return two lists with one item per operation: the operations' arguments, and their results."""
     kv = is_kv_workload(set(f), fields.options)
     arguments, results, olds, news = (
         (read_string_column if kv else read_parsed_column)(fields, role)

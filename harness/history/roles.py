@@ -157,10 +157,10 @@ def _find_values_by_name(record: Mapping[Any, Any], name: str) -> list[Any]:
 
 
 def is_ignorable_field_name(name: str) -> bool:
-    """Return whether an unrecognised field with this name can be ignored in an event that lacks no standard
-    field.
+    """Return whether an unrecognised field can safely be ignored, judging by its name.
 
-    It cannot be ignored if the name resembles that of a standard field, as "result" or "timestamp" do.
+    It cannot if the name resembles that of a standard field, as "result" or "timestamp" do. The answer only
+    holds for events that already have all standard fields.
     """
     plain = normalize_name(name)
     if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
@@ -195,9 +195,10 @@ def suggest_type_option(value: Any) -> str:
 
 
 class FieldRoles:
-    """A mapping from the field names in a file to their roles, and access to their values.
+    """A mapping from a history file's field names to the standard fields of an event, called roles.
 
-    A role is the meaning of a field. For example, a field named "client" has the role "process".
+    For example, a field named "client" has the role "process". The class also reads the records' values by
+    role.
     """
 
     def __init__(self, records: ParsedRecords, options: ReadOptions) -> None:

@@ -136,7 +136,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
 
 
 def describe_truncated_line(path: Path, line: int, size: int) -> str:
-    """Return the warning about an incomplete last line."""
+    """Return a warning that the last line of the history file `path` is incomplete."""
     return (
         f"{path}:{line}: the last line is cut short ({size} bytes): the run was killed while writing it, and "
         f"the history ends before it"

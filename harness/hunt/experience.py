@@ -75,16 +75,16 @@ class TrialStatistics:
     def compute_fault_weight(self, kind: str) -> float:
         """Return the factor by which to scale the probability of drawing the fault type `kind`.
 
-        It is UNTRIED_WEIGHT if no trial has drawn the type yet, and otherwise the type's novelty weight.
+        It is UNTRIED_WEIGHT if no trial has drawn the type yet, and otherwise `compute_novelty_weight(kind)`.
         """
         return self.compute_novelty_weight(kind) if kind in self._drawn_kinds else UNTRIED_WEIGHT
 
     def compute_workload_weight(self, workload: str, faults: Sequence[str]) -> float:
         """Return the factor by which to scale the probability of drawing `workload` for a trial.
 
-        `faults` has the comma-separated parts of the trial's `--nemesis`. The factor is the workload's
-        novelty weight, raised by a bonus for the share of `faults` that no trial has combined with the
-        workload.
+        The factor starts at `compute_novelty_weight(workload)`. It grows with the fraction of `faults` that
+        no earlier trial has run with this workload. `faults` has the comma-separated parts of the trial's
+        `--nemesis`.
         """
         untried = sum((workload, name) not in self._drawn_pairs for name in faults) / len(faults)
         return self.compute_novelty_weight(workload) * (1 + UNTRIED_PAIR_BONUS * untried)

@@ -55,7 +55,11 @@ _COMPANION_CHANCE = 1 / 2
 
 @dataclass(frozen=True, slots=True)
 class TrialFaults:
-    """The faults of one trial. Times are in units of `System.get_fault_duration_seconds`."""
+    """The faults chosen for one trial of a hunt, and their timing.
+
+    `duration` is the length of a fault, and `quiet` is the gap between two faults. Both are multiples of the
+    system's `System.get_fault_duration_seconds`.
+    """
 
     names: Sequence[str]
     """The parts of `--nemesis`."""
@@ -80,10 +84,11 @@ def draw_faults(
     random: Random,
     style_quantile: float | None = None,
 ) -> TrialFaults:
-    """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept.
+    """Choose random faults for a trial on `nodes` nodes, respecting the user's options in `given`.
 
-    `style_quantile`, from 0 to below 1, selects the style from the weighted list of all styles. The style is
-    random if it is None, or if the selected one is impossible.
+    First a fault pattern, such as flapping or back-to-back faults, is chosen from a weighted list.
+    `style_quantile`, in [0, 1), is the position in that list. If it is None, or if the pattern at that
+    position is not possible, a random pattern is used.
     """
     has_peers = (nodes or get_option_value(given, "nodes")) != 1
     draw = _FaultSampler(space, nodes, has_peers, experience, random)
@@ -119,10 +124,9 @@ def draw_faults(
 
 
 class _FaultSampler:
-    """A random sampler of a trial's faults. Each public method draws one style, such as a mixture or a full
-    outage.
+    """A random sampler of a trial's faults, with one method per fault pattern, such as flapping faults.
 
-    A method returns None if the system, the world or the earlier trials do not allow its style.
+    A method returns None if the system, the world or the earlier trials rule out its pattern.
     """
 
     def __init__(
@@ -154,8 +158,10 @@ class _FaultSampler:
         return self.draw_timing_for_faults(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
 
     def draw_flapping_faults(self) -> TrialFaults | None:
-        """Draw several fault types that come and go faster than the system reacts. They catch requests,
-        retransmissions and maintenance halfway, many times in one trial."""
+        """Draw up to three fault types that start and stop faster than the system can react.
+
+        Such faults interrupt requests, retransmissions and maintenance many times in one trial.
+        """
         possible = [name for name in self._kinds if not _needs_restart(get_fault_kind(name))]
         kinds = self._draw_fault_kinds(possible, 3)
         # The nemesis does one thing at a time. Looking for a leader, or waiting for maintenance on a paused
@@ -165,7 +171,7 @@ class _FaultSampler:
         return self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[:3]) if kinds else None
 
     def draw_back_to_back_faults(self) -> TrialFaults | None:
-        """Draw faults that follow each other closely (`nemesis.sequences`)."""
+        """Draw one fault type that is injected several times in quick succession. See `nemesis.sequences`."""
         if not self._isolating:
             return None
         [kind] = self._draw_fault_kinds(self._isolating, 1)
@@ -198,8 +204,11 @@ class _FaultSampler:
         return replace(faults, needs_loss_detection=True)
 
     def draw_disk_stalls(self) -> TrialFaults | None:
-        """Draw disks that stall for longer than a failover. Unlike a pause, a stall stops only the threads
-        that use the disk, so a node's timers go on acting on its old state."""
+        """Draw disk stalls that last longer than a leader failover.
+
+        Pausing a process stops all its threads, but a stall blocks only those that use the disk. The node's
+        timers therefore keep firing, and act on outdated state.
+        """
         if not self._space.can_stall_disks or not self._has_peers:
             return None
         names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]
@@ -207,7 +216,10 @@ class _FaultSampler:
         return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[2:])
 
     def draw_pauses_with_held_messages(self) -> TrialFaults | None:
-        """Draw pauses that outlast a failover, after which old and new messages arrive in any order."""
+        """Draw process pauses that last longer than a leader failover, with the node's messages held back.
+
+        When the node resumes, the held messages and new ones arrive in any order.
+        """
         if not self._space.can_hold_messages or not self._has_peers or PAUSE.name not in self._kinds:
             return None
         target = "leader" if self._has_leader else "one"

@@ -117,6 +117,6 @@ def _run_hunt(
 
 
 def format_hunt_options(record: NightRecord) -> str:
-    """Return the options of a hunt, without secrets."""
+    """Return a hunt's command-line options as one string, with secrets redacted."""
     assert record.hunt is not None
     return " ".join(record.hunt.redacted_options)

@@ -54,10 +54,10 @@ def list_symptoms(results: Results) -> list[str]:
 
 
 def find_first_anomaly(history: History, results: Results, symptom: str) -> tuple[float, float] | None:
-    """Return (earliest, latest) bounds, in seconds, on when the run's first anomaly named `symptom` happened.
+    """Return the time window in which the run's first anomaly named `symptom` happened, or None if unknown.
 
-    A lost write, for example, was lost after it was last seen, and before the read that missed it. Return
-    None if the time is unknown.
+    The window is (earliest, latest), in seconds. For a lost write, it lasts from the time at which the value
+    was last seen to the read that missed it.
     """
     name = symptom.removesuffix(_ALLOWED)
     verdicts = []
@@ -166,6 +166,9 @@ def _list_observed_leaders(history: History) -> Iterator[tuple[float, str | None
 
 
 def _find_leader(leaders: Sequence[tuple[float, str | None]], at: float) -> str | None:
-    """Return the node that led when a fault began at `at`, or None if that is unknown."""
+    """Return the node that was the leader when a fault began at the time `at`, or None if unknown.
+
+    `leaders` has the observed (time, leader) pairs, sorted by time.
+    """
     first = next((node for seen, node in leaders if at <= seen <= at + _FIRST_POLL_SECONDS), None)
     return first or next((node for seen, node in reversed(leaders) if seen < at), None)

@@ -33,7 +33,7 @@ _LOOKUP_SECONDS = 0.25
 
 
 def build_script_test(scenario: Scenario) -> Test:
-    """Build the test that repeats the scenario's script while its workload generates operations.
+    """Build a `Test` that injects the scenario's fault script in a loop, while the workload runs as usual.
 
     Raises `registry.UnknownName`, or NemesisError if the world cannot inject one of the faults.
     """

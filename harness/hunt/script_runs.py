@@ -53,15 +53,15 @@ class ScriptRun:
 
     @property
     def failure(self) -> str | None:
-        """The run's summary if the run showed the script's symptom or did not pass, and otherwise None."""
+        """The run's summary if it reproduced the script's failure or did not pass, or else None."""
         return self.results.summary if self.has_symptom or self.results.outcome not in store.KEPT else None
 
 
 def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> ScriptRun:
-    """Run the scenario's script once, as a hunt runs a trial, in the store `root`.
+    """Run the scenario's fault script once on a new cluster, and save the run in the store at `root`.
 
-    `command` is recorded as the way to repeat the run. Raises the exceptions of `execute_run`, and
-    KeyboardInterrupt after Ctrl-C.
+    As with a hunt's trial, a passing run gets no report. `command` is recorded as the command that repeats
+    the run. Raises the exceptions of `execute_run`, and KeyboardInterrupt after Ctrl-C.
     """
     record = msgspec.structs.replace(
         scenario.build_test_record(scenario.world), started=store.format_current_time(), command=list(command)
@@ -125,7 +125,7 @@ def count_default_jobs() -> int:
 
 
 class ParallelTrials:
-    """Runs trials in the worker pool, and deletes their files. Implements `search.TrialRunner`."""
+    """A `search.TrialRunner` that runs fault scripts in a process pool, and then deletes their files."""
 
     def __init__(self, jobs: int, directory: Path) -> None:
         """Prepare `jobs` workers. The nodes' disks are kept below `directory`. Raises OSError."""

@@ -124,9 +124,10 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
 
 
 def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
-    """Return one placeholder trial with the user's options for each named workload.
+    """Return a dummy trial for each workload that the user's options `fixed` select.
 
-    The placeholders never run. They let the trust checks see what the real trials could import or execute.
+    The dummy trials never run. The `--trust` checks inspect them to learn what the hunt's real trials could
+    import or execute.
     """
     return [
         EntryRecord(

@@ -32,9 +32,9 @@ _TOLERATED_SHARE = 0.25
 def compute_max_speed_factor(fault_seconds: float) -> int:
     """Return the highest `--speed` factor that a hunt's trials may use.
 
-    `fault_seconds` is the system's `System.get_fault_duration_seconds`. A system whose faults are short gets
-    1, the normal speed. Otherwise the factor is limited by this machine's cores, and by the real time that a
-    fault must still last.
+    `fault_seconds` is the system's usual fault duration (`System.get_fault_duration_seconds`). If that is
+    below LONG_FAULT_SECONDS, the result is 1, the normal speed. Otherwise the factor is limited by the number
+    of cores, and so that a fault still lasts `_REAL_FAULT_SECONDS_MIN` of real time.
     """
     if fault_seconds < LONG_FAULT_SECONDS:
         return 1
@@ -64,10 +64,10 @@ def explain_why_speedup_is_unsupported(world: World) -> str | None:
 
 
 def count_speed_factor_halvings(entries: Iterable[EntryRecord]) -> int:
-    """Return how many times to halve the highest `--speed`, given a hunt's earlier trials `entries`.
+    """Return how many times to halve the hunt's maximum `--speed`, because sped-up trials were inconclusive.
 
-    A sped-up trial that neither passed nor failed is wasted. A share of `_TOLERATED_SHARE` of the sped-up
-    trials may be wasted. Beyond that share, every two wasted trials halve the speed once.
+    `entries` has the hunt's earlier trials. A fraction `_TOLERATED_SHARE` of the sped-up ones may be
+    inconclusive. Beyond that fraction, every two inconclusive trials halve the speed once.
     """
     excess = 0.0
     for entry in entries:

@@ -65,7 +65,10 @@ _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
 def draw_trials(space: TrialSpace, record: NightRecord) -> Iterator[EntryRecord]:
-    """Yield the hunt's next trials, and count them in its record. Raises PlanError."""
+    """Yield random trials for a hunt until it reaches its trial limit, if it has one. Raises PlanError.
+
+    Each draw increments `record.hunt.drawn`.
+    """
     hunt = record.hunt
     assert hunt is not None
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
@@ -84,9 +87,10 @@ def draw_trial(
     experience: TrialStatistics | None = None,
     style_quantile: float | None = None,
 ) -> EntryRecord:
-    """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run.
+    """Choose a random workload, faults and settings for one trial of a hunt, based on `seed`.
 
-    `style_quantile` selects the style of faults that is tried first (`draw_faults`).
+    `style_quantile` selects the fault pattern to try first; see `draw_faults`. Raises PlanError if no
+    runnable trial fits the user's options.
     """
     random, given = Random(f"{seed}/hunt"), parse_options(space.fixed, "hunt")
     experience = experience or TrialStatistics()

@@ -121,11 +121,11 @@ def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
 
 
 def _is_inconclusive_problem_obsolete(problem: Bug, later_runs: Sequence[RunSummary]) -> bool:
-    """Return whether the index should stop listing a problem that made earlier runs inconclusive.
+    """Return whether a cause of inconclusive runs, such as a failed set-up, should no longer be listed.
 
-    `later_runs` has the runs after its last occurrence. The problem is dropped if it
-    did not occur in the current night. A set-up failure is also dropped as soon as the same system has
-    started successfully in the same world.
+    Any such problem is obsolete if it did not occur in the current night. A set-up failure is also obsolete
+    once the same system has started in the same world. `later_runs` has the runs after the problem's last
+    occurrence.
     """
     if not problem.runs:
         return True
@@ -153,10 +153,10 @@ def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
 
 
 def _compute_probability_bug_stays_hidden(failures: int, runs: int, later_passes: int) -> float:
-    """Return the probability that a bug which is still present stays hidden for `later_passes` runs in a row.
+    """Return the probability that `later_passes` runs in a row would pass if the bug were still present.
 
-    The bug's rate is estimated from the past, when it showed in `failures` of `runs` runs. See rule 3 of this
-    module.
+    The bug's failure rate is estimated, with Jeffreys' prior, from `failures` failures in `runs` earlier
+    runs.
     """
     missed = runs - failures + 0.5
     return math.exp(
@@ -168,10 +168,10 @@ def _compute_probability_bug_stays_hidden(failures: int, runs: int, later_passes
 
 
 def _count_passes_needed_to_confirm_fix(failures: int, runs: int, later_passes: int) -> int | None:
-    """Return after how many consecutive passing runs a bug counted as fixed, or None if it does not yet.
+    """Return the smallest number of consecutive passing runs that is enough to consider a bug fixed.
 
-    The bug showed in `failures` of `runs` runs, and the following `later_passes` runs passed. The result is
-    at most `later_passes`.
+    The bug occurred in `failures` of `runs` runs, and then `later_passes` runs passed. Return None if
+    `later_passes` runs are not yet enough.
     """
     if _compute_probability_bug_stays_hidden(failures, runs, later_passes) >= CHANCE:
         return None

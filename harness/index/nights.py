@@ -50,7 +50,7 @@ State = Literal["in progress", "ended early", "damaged"]
 
 @dataclass(frozen=True, slots=True)
 class UncheckedRun:
-    """A run without verdicts."""
+    """A stored run that has no verdict yet, for example because it is still in progress or was killed."""
 
     run: str
     """The run's directory in the store."""
@@ -255,8 +255,10 @@ def _make_run_to_night_lookup(root: Path, known: Iterable[RunSummary]) -> Callab
 
 
 def _get_night_date(stamp: str) -> str:
-    """Return the date of the most recent noon before `stamp`. An evening and the next morning get the same
-    date."""
+    """Return the date, as YYYYMMDD, of the night to which the timestamp `stamp` belongs.
+
+    A night lasts from noon to noon, so an evening and the next morning get the same date.
+    """
     return (parse_timestamp(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
 
 

@@ -212,10 +212,9 @@ def describe_bug_history(bug: Bug) -> str:
 
 
 def _describe_first_sighting(bug: Bug) -> str:
-    """Describe when a new bug appeared, by naming the last version or date that did not show it.
+    """Return the end of a sentence about a new bug, which names the last version or date without the bug.
 
-    The text is appended to a sentence. An example is " with memory 1.3: 1.2 did not show it on 2026-03-04
-    22:00".
+    For a system named "memory", an example is " with memory 1.3: 1.2 did not show it on 2026-03-04 22:00".
     """
     if bug.before is None:
         return ": nothing that could show it had run before"
@@ -233,7 +232,7 @@ def _format_in_version_phrase(run: RunSummary) -> str:
 
 
 def format_system_version(run: RunSummary) -> str:
-    """Return the system and its version, such as "memory 1.3"; only the system if the version is unknown."""
+    """Return the system's name and version, such as "etcd 3.4.30". An unknown version is left out."""
     return f"{run.system} {run.version}".rstrip()
 
 
@@ -325,8 +324,10 @@ def describe_trend(line: MetricSeries) -> str:
 
 
 def describe_latest_change(line: MetricSeries) -> str:
-    """Compare a metric's latest value with earlier nights, as in "12 ms, 2.1 ms at most in the 10 nights
-    before"."""
+    """Describe how a metric's latest value compares with its values in earlier nights.
+
+    In "12 ms, 2.1 ms at most in the 10 nights before", the latest value is 12 ms.
+    """
     before = f"{len(line.earlier_values)} nights before"
     most = (
         max(line.earlier_values)

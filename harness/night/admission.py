@@ -48,7 +48,10 @@ class AdaptiveLocalPool:
         self._server: ForkServer | None = None
 
     def count_slots(self) -> int:
-        """Return how many trials may run now. Call it several times a second."""
+        """Return how many trials may run at once, given the machine's current load.
+
+        Call it several times a second, so that the limit follows the load.
+        """
         self._workers = [worker for worker in self._workers if not worker.has_ended]
         if self._is_fixed or not self._has_spare_capacity():
             return self._least

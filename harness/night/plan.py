@@ -196,9 +196,9 @@ def _parse_toml(text: str, name: str) -> dict[str, Any]:
 
 
 def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> str:
-    """Return advice to retype the character at a TOML syntax error if it is not ASCII, and otherwise "".
+    """Return a hint for the user if a TOML syntax error points at a non-ASCII character, and otherwise "".
 
-    A typical cause is a no-break space that was pasted from a web page.
+    The hint says to retype the character. A typical cause is a no-break space pasted from a web page.
     """
     place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))
     if place is None:
@@ -248,7 +248,7 @@ def parse_duration(text: object) -> float:
 
 
 def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
-    """Return the parsed options of an entry's run."""
+    """Parse the command-line options with which a plan entry is run, including its seed and `store`."""
     words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
     return parse_options([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
 

@@ -20,12 +20,11 @@ def check_node_count(nodes: int, world: str, place: str) -> None:
 
 
 def check_fault_count(seconds: float, interval: float | None, place: str) -> None:
-    """Raise LimitExceeded if a run of `seconds` with a fault every `interval` seconds would have too many
-    faults.
+    """Raise LimitExceeded if the fault schedule of a run would have too many steps.
 
-    The limit exists because the nemesis builds its whole schedule before the run. An interval counts as at
-    most one second, because the schedule may also have a step every second. `place` tells the user where the
-    numbers came from.
+    The run lasts `seconds`, and has a fault every `interval` seconds. At least one step per second is
+    counted, because some schedules have that many whatever the interval. The limit exists because the nemesis
+    builds its whole schedule before the run. `place` tells the user where the numbers came from.
     """
     steps = seconds / min(interval or 1.0, 1.0)
     if not math.isfinite(steps) or steps > limits.SCHEDULE.value:

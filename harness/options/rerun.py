@@ -55,7 +55,10 @@ def spec_to_arguments(spec: Spec) -> list[str]:
 
 
 def build_isolated_pytest_arguments() -> list[str]:
-    """Return the pytest arguments that run this suite and ignore the project in the current directory."""
+    """Return pytest arguments that run splitbrain's test_promises.py in isolation.
+
+    With them, pytest ignores the configuration and conftest.py files of the current directory's project.
+    """
     harness = Path(__file__).parents[1]
     return [
         str(harness / "test_promises.py"),

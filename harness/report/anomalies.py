@@ -113,9 +113,9 @@ def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
 
 
 def relabel_stale_compare_and_set(summary: str) -> str:
-    """Return a checker's summary, reworded for the report.
+    """Correct a checker's summary that reports a compare-and-set as a stale read.
 
-    Where the summary calls a compare-and-set a stale read, the result says "Stale compare-and-set".
+    The label becomes "Stale compare-and-set". Other summaries are returned unchanged.
     """
     return _STALE_UPDATE.sub("Stale compare-and-set", summary)
 

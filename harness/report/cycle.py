@@ -130,10 +130,10 @@ def lay_out_diagram(history: History | None, evidence: Evidence) -> CycleDiagram
 
 
 def _name_transactions(history: History | None, steps: list[_RecordedCycleStep]) -> list[str]:
-    """Return a name for each transaction in the cycle `steps`: the name that it has, or else T1, T2 and so
-    on.
+    """Return a display name for each transaction in the dependency cycle `steps`.
 
-    The numbers follow the order of invocation. If `history` is None, they follow the order of completion.
+    A transaction that the checker did not name is called T1, T2 and so on, in order of invocation. If
+    `history` is None, the order of completion is used.
     """
     began = [step.op for step in steps]
     if history is not None:

@@ -22,7 +22,7 @@ _UPDATES = ("write", "cas", "add")
 
 @dataclass(frozen=True, slots=True)
 class Divergence:
-    """One key on which the replicas differ."""
+    """A key for which the replicas hold different values, and which nodes hold which value."""
 
     key: str
     odd_nodes: tuple[str, ...]
@@ -34,7 +34,10 @@ class Divergence:
 
 
 def parse_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
-    """Return the differences that a comparison of replicas recorded, or {} for any other verdict."""
+    """Return the keys on which the replicas differ, as {key: {node: (value, version)}}.
+
+    Return {} if the verdict does not come from a comparison of replicas.
+    """
     try:
         found = msgspec.convert(verdict.details.get("differences"), dict[str, dict[str, tuple[Any, Any]]])
     except msgspec.ValidationError:

@@ -36,9 +36,9 @@ _CLIENT_ACTIONS = ("compact",)
 
 @dataclass(frozen=True, slots=True)
 class AffectedOperationGroup:
-    """A group of the operations that a failure affected, such as lost writes.
+    """A group of operations that one failure affected, such as lost writes, and that share their context.
 
-    One node completed all of them, while it had the same role and was under the same faults.
+    The operations of a group completed on the same node, under the same node role and the same faults.
     """
 
     node: str
@@ -117,7 +117,7 @@ def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -
 
 
 class _FindingExplainer:
-    """Relates findings to the faults and roles of one run."""
+    """A builder of `Explanation`s. It describes the faults and the nodes' roles at the time of a failure."""
 
     def __init__(self, history: History, spans: Sequence[FaultSpan], roles: RoleTimeline) -> None:
         self._history = history
@@ -186,10 +186,11 @@ class _FindingExplainer:
             yield f"No fault had touched {where} by {format_seconds(at)}."
 
     def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
-        """Return the faults that may have caused damage which showed only later, such as a lost write.
+        """Return the faults that may have caused a failure that was detected late, such as a lost write.
 
-        They began after `finding.at`, and overlap `finding.window`, the period in which the damage happened.
-        For lost data, faults on any node count. Otherwise only those on the finding's nodes do.
+        A fault is returned if it began after `finding.at` and overlaps `finding.window`, the period in which
+        the damage happened. It must also have hit one of the finding's nodes, unless the finding is about
+        lost data.
         """
         if finding.window is None:
             return []

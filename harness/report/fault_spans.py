@@ -26,7 +26,10 @@ _VARIANTS = ("condition", "change", "record", "step")
 
 @dataclass(frozen=True, slots=True)
 class FaultSpan:
-    """A fault or an operator's action. Its times are in seconds since the run began."""
+    """The period during which a fault or an operator action, such as a compaction, was in effect.
+
+    Its times are in seconds since the run began.
+    """
 
     requested: float
     """When its injection began. It took effect between then and `begin`."""
@@ -48,7 +51,7 @@ class FaultSpan:
     """For a fault at a system call, a sentence that says what it did to the call, and when."""
 
     def is_active(self, at: float) -> bool:
-        """Return whether the fault may have been in effect at the time `at`, counting from its request."""
+        """Return whether the time `at` is between the start of the fault's injection and its end."""
         return self.requested <= at <= self.end
 
     def compute_seconds_outside_span(self, at: float) -> float:

@@ -26,7 +26,7 @@ _LOSSES = ("lost", "lost-message")
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The first instance of one failure. Its times are in seconds since the run began."""
+    """When, where and how a failure first occurred in a run. Times are in seconds since the run began."""
 
     headline: str
     at: float
@@ -90,7 +90,7 @@ def order_evidence(results: Results, findings: Sequence[Finding]) -> list[tuple[
 
 
 class _OperationIndex:
-    """Finds the client operation to which an event belongs."""
+    """A lookup from a history's events to the client operations that they belong to."""
 
     def __init__(self, history: History) -> None:
         self.history = history

@@ -118,7 +118,10 @@ def describe_consistency_models(results: Results | None) -> Iterator[str]:
 
 
 def format_value(value: Any, limit: int = 48) -> str:
-    """Format a value in about `limit` characters at most. If there is room, a cut value shows its length."""
+    """Format a value for display, truncated to about `limit` characters.
+
+    A truncated value is followed by its full length, unless `limit` is too small for that.
+    """
     if value is None:
         return "nothing"
     if isinstance(value, int) and not isinstance(value, bool):
@@ -252,7 +255,7 @@ def format_duration(seconds: float) -> str:
 
 
 def format_seconds(at: float) -> str:
-    """Format a time since the run began, as the checkers do."""
+    """Format seconds since the start of the run as "1.234 s", the format that checkers' messages use."""
     return f"{at:.3f} s"
 
 

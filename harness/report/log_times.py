@@ -95,9 +95,10 @@ class LogClock:
         return None
 
     def _list_possible_times_since_run_start(self, match: re.Match[str]) -> Iterator[float]:
-        """Yield the possible meanings of the matched timestamp, in seconds since the run began.
+        """Yield each time that the matched log timestamp could mean, in seconds since the run began.
 
-        A timestamp with a time zone has one. One without has two: in the run's time zone, and in UTC.
+        A timestamp with a time zone gives one time. A timestamp without a zone gives two, because it may be
+        in the run's time zone or in UTC.
         """
         if self._began is not None and (moment := _parse_timestamp(match)):
             for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:

@@ -133,7 +133,7 @@ def _choose_byte_ranges(
 
 
 def _find_byte_offset_at_time(file: BinaryIO, size: int, clock: LogClock, at: float) -> int:
-    """Return the approximate offset of the lines from the time `at`, by binary search."""
+    """Return the approximate byte offset at which the log reaches the time `at`, by binary search."""
     low, high = 0, size
     while high - low > _PROBE_BYTES // 8:
         middle = (low + high) // 2
@@ -144,8 +144,11 @@ def _find_byte_offset_at_time(file: BinaryIO, size: int, clock: LogClock, at: fl
 
 
 def _read_whole_lines(file: BinaryIO, begin: int, end: int, size: int) -> tuple[int, bytes]:
-    """Return the offset and the bytes of a range, without the partial lines at its ends, which could be
-    mistaken for whole ones."""
+    """Read the complete lines between the byte offsets `begin` and `end`, and return (offset, data).
+
+    Partial lines at either end are dropped, because they could be mistaken for complete ones. `size` is the
+    file's size.
+    """
     file.seek(begin)
     data = file.read(end - begin)
     rest = (data[data.find(b"\n") + 1 :] or data) if begin else data

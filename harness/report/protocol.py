@@ -111,7 +111,7 @@ def _find_first_evidence(results: Results) -> Evidence | None:
 
 
 def _get_fault_end_seconds(fault: LabelledFault, history: History | None) -> float:
-    """Return the fault's end in seconds. A fault that was never healed extends past the last operation."""
+    """Return the time in seconds at which the fault ended, or 1e9 if it lasted to the end of the history."""
     undone = history is not None and fault.end_ns < int(history.time[-1])
     return fault.end_ns / 1e9 if undone else 1e9
 

@@ -40,7 +40,7 @@ _SETUP_MAX = timedelta(minutes=5)
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """The readable contents of one run's directory."""
+    """A stored run, loaded from its directory for the report. Missing or damaged files are left out."""
 
     directory: Path
     test: TestRecord | None

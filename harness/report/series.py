@@ -237,7 +237,10 @@ def compute_rates(history: History) -> RateAndLatencySeries:
 
 
 def build_latency_table(history: History) -> list[LatencyTableRow]:
-    """Return a table row for each function, plus a total row if there are several functions."""
+    """Return a row of counts and latency quantiles for each type of operation, such as "read".
+
+    If there are several types, a last row covers all of them.
+    """
     columns = history.operations
     latency = (history.time[columns.complete] - history.time[columns.invoke]) / 1e9
     groups = [(f, columns.f == code) for code, f in enumerate(history.fs) if (columns.f == code).any()]

@@ -114,7 +114,11 @@ def check_history_and_decide_outcome(
 def _drop_crashes_after_evidence(
     problems: Sequence[Problem | ProblemRecord], verdict: Verdict, history: History
 ) -> Sequence[Problem | ProblemRecord]:
-    """Return the problems, without the crashes that came too late to explain the verdict's evidence."""
+    """Return the problems, without node crashes that happened after the verdict's violations.
+
+    A crash well after the last operation in the evidence cannot have caused them, so it must not excuse the
+    verdict.
+    """
     if "crash" not in _list_problem_kinds_that_void_verdict(verdict) or all(
         problem.at is None for problem in problems
     ):
@@ -131,10 +135,11 @@ def _drop_crashes_after_evidence(
 def _drop_speed_problem_if_irrelevant(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> Sequence[Problem | ProblemRecord]:
-    """Return the problems, without the "speed" problem unless it may explain why the run did not pass.
+    """Remove the problem of kind "speed", unless the speed-up may be why the run did not pass.
 
-    Every run with `--speed` above 1 has that problem. It is kept only if the run missed a time bound, and
-    would not pass even without it.
+    Every run with `--speed` above 1 starts with such a problem. It is kept only if the run missed a time
+    bound, and the other problems and the verdicts already keep the run from passing. Return the remaining
+    problems.
     """
     speed = [problem for problem in problems if problem.kind == "speed"][:1]
     others = [problem for problem in problems if problem.kind != "speed"]
@@ -158,7 +163,10 @@ def _can_slowness_explain_verdict(verdict: Verdict) -> bool:
 
 
 def _list_problem_kinds_that_void_verdict(verdict: Verdict) -> Sequence[str]:
-    """Return the kinds of problem after which the verdict's violations prove nothing."""
+    """Return the kinds of problem, such as "crash", that could explain the verdict's violations.
+
+    If the run had such a problem, the verdict is not trusted, and becomes `unknown`.
+    """
     if verdict.valid != "invalid":
         return ()
     excuses = verdict.details.get(EXCUSED_BY, ())
@@ -178,7 +186,11 @@ def needs_normal_speed(results: Results) -> bool:
 def downgrade_verdict_if_explained_by_problems(
     verdict: Verdict, problems: Sequence[Problem | ProblemRecord]
 ) -> Verdict:
-    """Return the verdict, or an `unknown` one with the same evidence if a problem explains its violations."""
+    """Change an `invalid` verdict to `unknown` if a problem of the run may have caused it.
+
+    Examples of such problems are a crashed node and an overloaded machine. The changed verdict keeps its
+    evidence. Any other verdict is returned unchanged.
+    """
     excuses = _list_problem_kinds_that_void_verdict(verdict)
     for kind, reason in _EXCUSE_REASONS.items():
         if kind in excuses and any(problem.kind == kind for problem in problems):

@@ -48,7 +48,7 @@ class CpuLoadMonitor:
         return is_saturated and self._waits_left >= 0
 
     def was_saturated(self) -> bool:
-        """Return whether the processors were saturated over the whole run, or over a wait that timed out."""
+        """Return whether the CPUs were saturated on average over the run, or during a wait that timed out."""
         return self._has_saturated_wait or _was_cpu_saturated_between(self._first, load.sample_cpu_counters())
 
 

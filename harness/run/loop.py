@@ -90,8 +90,11 @@ class Observer(Protocol):
     """A receiver of a run's phases and events. It is called on the event loop, so it must not block."""
 
     def on_phase(self, name: str) -> None:
-        """Handle the start of a phase of the run. `name` may also be "stopping", after Ctrl-C, or
-        "inspect"."""
+        """Handle the start of the phase `name`.
+
+        Besides the regular phases, `name` can be "stopping" (after Ctrl-C) or "inspect" (the run is paused at
+        a violation).
+        """
         ...
 
     def on_event(self, event: Op) -> None: ...
@@ -145,7 +148,7 @@ def run_synchronously(
 
 
 class _RunState:
-    """The state of one run."""
+    """The runner of one test: it starts the cluster, runs the phases, and collects the problems."""
 
     def __init__(
         self,

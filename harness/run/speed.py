@@ -38,10 +38,10 @@ async def accelerate_cluster(cluster: Cluster, factor: int) -> ClusterTimeScale:
 
 
 def list_speed_problems(factor: int) -> list[Problem]:
-    """Return the problems that a run with `--speed=factor` has from the start.
+    """Return the initial list of problems for a run with `--speed=factor`.
 
-    At normal speed (1), the list is empty. Otherwise it has one "speed" problem, which says that a missed
-    time bound proves nothing. `harness.run.checking` drops that problem if the run misses no bound.
+    At normal speed (1), the list is empty. Otherwise it has one problem of kind "speed", which makes a missed
+    time bound inconclusive. `harness.run.checking` removes that problem if the run misses no bound.
     """
     message = (
         f"A time bound was missed at --speed={factor}, where work seems {factor} times slower. "

@@ -132,10 +132,10 @@ def sum_step_delay_seconds(steps: Sequence[ScriptStep]) -> float:
 
 
 def select_steps_of_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
-    """Return the steps that start and stop the chosen faults of a script.
+    """Reduce a script's `steps` to those that start or stop the faults selected by `kept`.
 
-    `kept` has the indices, in `steps`, of the steps that start those faults. The faults keep their lengths
-    and their overlaps. Periods in which none of them is active are cut to the delay of the next chosen start.
+    `kept` has the indices, in `steps`, of the steps that start those faults. The selected faults keep their
+    durations and their overlaps. While none of them is active, the waits of the removed steps are dropped.
     """
     result: list[ScriptStep] = []
     active: set[str] = set()
@@ -187,9 +187,15 @@ def _deduplicate(scenarios: Sequence[Scenario]) -> list[Scenario]:
 def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
     """Yield variants of the script `best` that keep only some of its faults, those with the fewest first.
 
-    A variant has no faults, has three consecutive faults, lacks all faults of one type, or lacks a
-    consecutive half, quarter and so on of the faults. Each is yielded first with a time limit that suits its
-    steps, and later again with the time limit of `best`.
+    The variants are:
+
+    - no faults at all;
+    - only three consecutive faults;
+    - all faults except those of one type;
+    - all faults except a consecutive half, quarter and so on.
+
+    Each is yielded twice: first with a time limit fitted to its steps, and later with the time limit of
+    `best`.
     """
     steps = get_script(best).steps
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]

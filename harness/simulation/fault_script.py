@@ -24,7 +24,10 @@ ELECTION, LOG = "election", "log:"
 
 
 class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One nemesis operation of a script. `f` and `value` are those of a scenario's `Fault`."""
+    """One step of a fault script: a nemesis operation, and when to perform it.
+
+    `f` is the operation's name, such as "start-kill", and `value` names the nodes or links to hit.
+    """
 
     after: Seconds
     """The time since the end of the previous step. The first step follows the last one."""
@@ -84,7 +87,7 @@ class FaultScript(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class RecordedStep:
-    """A step of a finished run, with the time in seconds at which it took effect."""
+    """A fault script step extracted from a run's history, and the time in seconds at which it took effect."""
 
     at: float
     step: ScriptStep
@@ -96,7 +99,10 @@ def round_seconds(seconds: float) -> float:
 
 
 def list_partition_sides(cut: Collection[tuple[str, str]]) -> list[list[str]]:
-    """Return the groups of nodes that `cut` separates completely, or [] if it is another kind of cut."""
+    """Return the groups into which cutting the directed links `cut` splits the nodes.
+
+    Return [] if the links do not form a complete partition, for example if one is cut in one direction only.
+    """
     nodes = sorted({node for link in cut for node in link})
     sides = sorted({tuple(other for other in nodes if (node, other) not in cut) for node in nodes})
     return [list(side) for side in sides] if sum(map(len, sides)) == len(nodes) else []

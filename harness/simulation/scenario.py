@@ -154,11 +154,14 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def real_seconds(self) -> float:
-        """How long the main phase takes on real processes."""
+        """The length of the main phase in wall-clock seconds: `time_limit` divided by `speed`."""
         return self.time_limit / self.speed
 
     def describe_size(self) -> str:
-        """Describe the scenario's size, as in "3 nodes, 2 operations, 1 fault, 0 departures"."""
+        """Describe the scenario's size, as in "3 nodes, 2 operations, 1 fault, 0 departures".
+
+        "Departures" are the simulator's packet and disk faults.
+        """
         parts = [(self.nodes, "node"), (len(self.operations), "operation"), (len(self.faults), "fault")]
         parts.append((len(self.departures), "departure"))
         if self.script is not None:
@@ -356,8 +359,7 @@ def _find_invalid_script(scenario: Scenario, script: FaultScript, nodes: Sequenc
 
 
 def encode(scenario: Scenario) -> bytes:
-    """Encode the scenario as JSON with one operation, fault or departure per line, so that diffs are
-    small."""
+    """Encode the scenario as JSON. Each operation and fault gets its own line, to keep diffs small."""
     fields = msgspec.to_builtins(scenario)
     lines = []
     for name, value in fields.items():

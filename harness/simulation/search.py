@@ -52,12 +52,12 @@ _SETUP_FAILURES_MAX = 4
 
 
 class TrialsCannotRun(Exception):
-    """The error for a search whose first trials all ended before their first operation."""
+    """An error that ends a fault script search because the cluster did not start in the first trials."""
 
 
 @dataclass(frozen=True, slots=True)
 class TrialResult:
-    """The result of running a candidate once."""
+    """The result of running a candidate fault script once, including whether it reproduced the failure."""
 
     scenario: Scenario
     has_symptom: bool
@@ -69,7 +69,7 @@ class TrialResult:
 
 
 class TrialRunner(Protocol):
-    """Runs trials in parallel."""
+    """The interface through which the search runs candidate fault scripts, several at a time."""
 
     slots: int
 
@@ -84,7 +84,7 @@ class TrialRunner(Protocol):
 
 @dataclass(slots=True, eq=False)
 class CandidateScript:
-    """A script and the results of its trials."""
+    """A fault script that the search is evaluating, with its numbers of runs and failures so far."""
 
     scenario: Scenario
     cost: float
@@ -120,12 +120,18 @@ def compute_script_size_penalty(scenario: Scenario) -> float:
 
 
 class ScriptSearch:
-    """The state of a search: it chooses each trial's candidate, and learns from the result."""
+    """A search for a short fault script that reliably reproduces a failure.
+
+    It chooses the candidate script for each trial, and tracks the best one as the results arrive.
+    """
 
     def __init__(
         self, first: Sequence[Scenario], is_possible: Callable[[Scenario], bool] = lambda one: True
     ) -> None:
-        """Begin with the candidates `first`. `is_possible` says whether a script's faults can be injected."""
+        """Start the search with the candidate scripts in `first`.
+
+        `is_possible` returns whether a script's faults can be injected. Other scripts are skipped.
+        """
         self._is_possible = is_possible
         self.best: CandidateScript | None = None
         self.trials: list[TrialResult] = []
@@ -167,7 +173,10 @@ class ScriptSearch:
         return None
 
     def record_trial(self, trial: TrialResult) -> None:
-        """Count a trial of a script that `choose_next_script` returned. Raises TrialsCannotRun."""
+        """Add a finished trial to the statistics of its script. Raises TrialsCannotRun.
+
+        The script must be one that `choose_next_script` returned.
+        """
         candidate = self._get_or_create_candidate(trial.scenario)
         candidate.running -= 1
         candidate.runs += 1
@@ -204,7 +213,8 @@ class ScriptSearch:
     def _list_undecided_candidates(self) -> list[CandidateScript]:
         """Return the candidates that need more trials before they can be rejected, the most promising first.
 
-        If all are rejected and the search is not over, this begins a new turn with a more patient test.
+        If all are rejected and the search is not over, a new round begins. Each round allows a candidate more
+        trials, and needs stronger evidence to reject it.
         """
         failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
         rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
@@ -224,20 +234,20 @@ class ScriptSearch:
         return sorted((one for one in undecided if one.running < 3), key=compute_sort_key)
 
     def _needs_more_trials(self, candidate: CandidateScript, needed: float) -> bool:
-        """Return whether the candidate needs more trials in this turn before it can be rejected.
+        """Return whether the candidate is still worth running in the current round of the search.
 
-        `needed` is the failure probability with which it would become the best script. A sequential
-        probability ratio test compares that probability with a third of it. A candidate that has used up its
-        runs for this turn is rejected too.
+        `needed` is the failure probability at which the candidate would beat the best script. The result is
+        False if a sequential probability ratio test favours `needed / 3` over `needed`, or if the candidate
+        has used up its runs for this round.
         """
         passes = candidate.runs - candidate.failures
         log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
         return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
 
     def _compute_failure_rate_to_beat_best(self, candidate: CandidateScript) -> float | None:
-        """Return the failure probability per trial that the candidate needs to beat the best script.
+        """Return how likely each trial of the candidate must be to fail for it to outscore the best script.
 
-        Return None if that is out of reach.
+        Return None if that would take a higher probability or score than the search's caps allow.
         """
         if self.best is None:
             return _PROBABILITY_MIN

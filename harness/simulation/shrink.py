@@ -197,7 +197,7 @@ def _repeat_passes_until_stable(state: Shrinker, passes: Sequence[Callable[[Shri
 
 
 def _drop_steps_after_evidence(state: Shrinker) -> None:
-    """Try removing the steps of the scenario that come after the operations which show the failure."""
+    """Try removing all operations and faults that come after the last operation in the failure's evidence."""
     played = state.played
     last_ns = int(played.history.time[-1]) if len(played.history) else 0
     if played.evidence is not None and played.evidence.operations:

@@ -138,8 +138,10 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def trial_runs(self) -> list[RunRecord]:
-        """This entry's checked runs, if it is a trial of a hunt: first the original run, and then its
-        reruns."""
+        """The runs of this hunt trial that have been checked: first the original run, and then its reruns.
+
+        The list is empty if the entry is not a trial of a hunt.
+        """
         return [run for run in self.runs if run.trial is not None]
 
     @property
@@ -149,7 +151,10 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def failures(self) -> list[Outcome]:
-        """The outcomes of the entry's failed runs. A run that reproduces a known result is left out."""
+        """The outcomes of the entry's runs that did not pass.
+
+        A run is left out if its result is the one that the adapter declares as expected for this test.
+        """
         unexpected = (run.outcome for run in self.runs if not run.expected)
         return [outcome for outcome in unexpected if outcome is not None and outcome not in store.KEPT]
 

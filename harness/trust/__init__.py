@@ -54,12 +54,13 @@ class TrustRequired(Exception):
 
 
 def list_trust_flag_if_required(run_trust_checks: Callable[[], object]) -> list[str]:
-    """Return `["--trust"]` if a command needs that flag to open a file, and otherwise `[]`.
+    """Return the arguments to add to a command that is suggested to the user: `["--trust"]` or `[]`.
 
-    `run_trust_checks` checks the file, and raises if it needs trust. The checks ignore
-    what this process has already imported, because the command will run in a new process.
+    The flag is returned if `run_trust_checks`, which checks the command's input file, raises TrustRequired or
+    UnknownName. The checks ignore what this process has already imported, because the command will run in a
+    new process.
 
-    Use this only to suggest a command for a file that the user has just made.
+    Use this only for a file that the user has just made.
     """
     try:
         with modules.check_trust_as_in_new_process():

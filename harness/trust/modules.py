@@ -143,8 +143,7 @@ def _may_come_from_same_archive(file: Path, source: Path, found: ModuleLocation)
 
 
 def guess_archive_extraction_directories(directory: Path) -> list[Path]:
-    """Return the directories into which an archive may have been unpacked, given the `directory` of one of
-    its files.
+    """Guess the root directories of the archive from which the files in `directory` may have been unpacked.
 
     The first candidate is `directory` itself. If it holds a stored run or night, its parent is a candidate
     too. If its name is also a timestamp, as in a store, so is its grandparent.
