@@ -24,7 +24,7 @@ from numba import njit
 from numpy.typing import NDArray
 
 from splitbrain.harness.history import NOTHING, History, Op, OpType
-from splitbrain.harness.history.columns import PAIR, PLAIN, Columns, Values
+from splitbrain.harness.history.columns import PAIR, PLAIN, EventColumns, Values
 from splitbrain.harness.history.stored import EventData
 
 READ, WRITE, CAS = range(3)
@@ -162,7 +162,7 @@ def history(operations: Operations) -> History:
     outcome = np.where(operations.crashed[op], 3, np.where(operations.failed[op], 2, 1))
     shows = np.where(ended & (outcome == 1), operations.observed[op], NOTHING)
     first = np.where(f == READ, shows, np.where(f == CAS, operations.observed[op], operations.written[op]))
-    columns = Columns(
+    columns = EventColumns(
         time=times[order].astype(np.int64),
         type=np.where(ended, outcome, 0).astype(np.int8),
         process=operations.process[op],
@@ -185,7 +185,7 @@ def history(operations: Operations) -> History:
 class _Rows(Sequence[Op]):
     """A lazy view of the columns as a sequence of `Op` events."""
 
-    def __init__(self, columns: Columns, values: Values) -> None:
+    def __init__(self, columns: EventColumns, values: Values) -> None:
         self._columns = columns
         self._values = values
 

@@ -126,7 +126,7 @@ async def measure(cluster: Cluster, count: int, only: str) -> None:
         print(f"{RATE_KBIT:g} kbit/s: {passed:.0f} kbit/s of {2 * RATE_KBIT:g} pass\n")
     probes = ProbeClient(cluster)
     await probes.start()
-    assert await probes.can_connect("n1", "s", "n3")
+    assert await probes.try_connect_nodes("n1", "s", "n3")
     for name, links in (
         ("no link is shaped", {}),
         ("n1 to n2 loses 20%", {("n1", "n2"): Shape(lost=0.2), ("n2", "n1"): Shape(lost=0.2)}),

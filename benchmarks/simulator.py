@@ -34,7 +34,7 @@ from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
-from splitbrain.harness.store import TestRecord, write_results, write_test
+from splitbrain.harness.store import TestRecord, write_results, write_test_record
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
@@ -74,7 +74,7 @@ def measure(record: TestRecord) -> Run:
                 history, build_checkers(test), problems, test.nemesis.safety_only
             )
         with measured.phase("report"):
-            write_test(directory, record)
+            write_test_record(directory, record)
             write_results(directory, results)
             report.write(directory)
     if results.outcome != "valid":

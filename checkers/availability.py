@@ -25,7 +25,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers._common.time_bounds import is_connection_error
-from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault, list_cluster_conditions
+from splitbrain.harness.faults.timeline import (
+    find_last_heal_time_ns,
+    is_fault_operation,
+    list_cluster_fault_states,
+)
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -68,7 +72,7 @@ class Availability:
         pairs = list(history.pairs())
         details: dict[str, Any] = {
             "recovery seconds bound": self.recovery,
-            **_count_successes(history, pairs),
+            **_count_successes_by_node_and_fault(history, pairs),
         }
         heal = find_last_heal_time_ns(history)
         if heal is None:
@@ -81,7 +85,7 @@ class Availability:
             return self._build_unknown_verdict(
                 "No client talked to any node: there is nothing to judge.", details
             )
-        if not any(is_fault(begun.f) for begun, _ in history.nemesis):
+        if not any(is_fault_operation(begun.f) for begun, _ in history.nemesis):
             details["note"] = "there was no fault; the time counts from the start of the run"
         recovered: dict[str, float] = {}
         silent: list[str] = []
@@ -206,13 +210,13 @@ def _find_nodes_with_checkable_recovery(
     return tuple(sorted(first.keys() - late or first))
 
 
-def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
+def _count_successes_by_node_and_fault(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
     """Count the successful operations and all operations, for the verdict's details.
 
     The two numbers are given for each node, for the operations that began during a fault, and for the
     operations that began while no fault was active.
     """
-    broken = [condition for condition in list_cluster_conditions(history) if not condition.is_fault_free]
+    broken = [condition for condition in list_cluster_fault_states(history) if not condition.is_fault_free]
     begins = [condition.begin_ns for condition in broken]
     counts: dict[str, list[int]] = {}
     for invoke, completion in pairs:

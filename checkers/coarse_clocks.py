@@ -91,11 +91,11 @@ class TiedTimestampWrapper:
             return Verdict(checker=self.name, valid="unknown", summary=summary)
         if order is None:
             return verdict
-        evidence = [_restore_indices(one, order) for one in verdict.evidence]
+        evidence = [_restore_original_event_indices(one, order) for one in verdict.evidence]
         return msgspec.structs.replace(verdict, evidence=evidence)
 
 
-def _restore_indices(evidence: Evidence, order: Order) -> Evidence:
+def _restore_original_event_indices(evidence: Evidence, order: Order) -> Evidence:
     """Translate the event indices in evidence from the reordered history back to the original."""
     return msgspec.structs.replace(
         evidence,

@@ -37,7 +37,7 @@ from splitbrain.checkers._common.decimals import (
     to_exact_number,
     to_json_number,
 )
-from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
+from splitbrain.checkers._common.initial_values import expand_initial_option
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Models, Validity, Verdict
@@ -90,7 +90,7 @@ class Counter:
                 f"There is nothing to judge: no read succeeded{late}.", reads=0
             )
         try:
-            first = resolve_specified_initial_values(history, self.initial)
+            first = expand_initial_option(history, self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
         evidence: list[Evidence] = []

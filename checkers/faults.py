@@ -33,12 +33,12 @@ from numpy.typing import NDArray
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     LEADER_TARGETS,
-    ClusterCondition,
+    ClusterFaultState,
     Fault,
     describe_target,
     find_unsurvivable_fault_times,
     has_fault_taken_effect,
-    list_cluster_conditions,
+    list_cluster_fault_states,
     list_effective_faults,
     list_injected_faults,
     parse_links,
@@ -83,9 +83,9 @@ class FaultEffectiveness:
         clients = _OperationsByInvocationTime(history)
         down = {
             condition.begin_ns: condition.dead | condition.paused
-            for condition in list_cluster_conditions(history)
+            for condition in list_cluster_fault_states(history)
         }
-        accounts = [self._describe_fault(fault, clients, down) for fault in effective[:FAULTS_MAX]]
+        accounts = [self._summarize_fault(fault, clients, down) for fault in effective[:FAULTS_MAX]]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
         if len(effective) > FAULTS_MAX:
             details["faults not told"] = len(effective) - FAULTS_MAX
@@ -96,7 +96,7 @@ class FaultEffectiveness:
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
-        if (moment := _find_fault_trigger_that_never_fired(history, done)) is not None and not cut_short:
+        if (moment := _find_unfired_fault_trigger(history, done)) is not None and not cut_short:
             return self._build_inadequate_test_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
@@ -111,12 +111,14 @@ class FaultEffectiveness:
         if not effective:
             summary = "The run was ended before the first fault." if missing else "There was no fault."
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
-        during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
+        during = [
+            clients.count_in_interval(begin_ns, end_ns)
+            for begin_ns, end_ns in _merge_fault_intervals(effective)
+        ]
         begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
         if (
             not served
-            and (unserved := self._find_majority_that_served_no_requests(history, clients, effective))
-            is not None
+            and (unserved := self._find_unavailable_majority(history, clients, effective)) is not None
         ):
             return self._build_inadequate_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
@@ -125,7 +127,9 @@ class FaultEffectiveness:
                 unserved,
             )
         over_ns = max(fault.end_ns for fault in effective)
-        tried = clients.count(0, over_ns).begun  # some workloads send requests only after the faults
+        tried = clients.count_in_interval(
+            0, over_ns
+        ).begun  # some workloads send requests only after the faults
         if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
             return self._build_inadequate_test_verdict(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
@@ -171,7 +175,7 @@ class FaultEffectiveness:
             or "note" in value
         ):
             return frozenset()
-        left = ClusterCondition(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
+        left = ClusterFaultState(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
         groups = [group.intersection(self.servers) for group in left.find_connected_components(self.nodes)]
         largest = max(groups, key=len, default=frozenset())
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
@@ -191,7 +195,7 @@ class FaultEffectiveness:
 
     # --- Reports on individual faults
 
-    def _describe_fault(
+    def _summarize_fault(
         self, fault: Fault, clients: _OperationsByInvocationTime, down: Mapping[int, frozenset[str]]
     ) -> dict[str, Any]:
         """Summarize one fault for the verdict's details.
@@ -209,7 +213,7 @@ class FaultEffectiveness:
         }
         sides = []
         for name, nodes in self._split_nodes_into_sides(fault, down.get(fault.begin_ns, frozenset())):
-            count = clients.count(fault.begin_ns, fault.end_ns, nodes)
+            count = clients.count_in_interval(fault.begin_ns, fault.end_ns, nodes)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
                 side["first ok"] = round((count.first_ok_ns - fault.begin_ns) / 1e9, 3)
@@ -236,7 +240,7 @@ class FaultEffectiveness:
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         if (cut := parse_links(value, "cut")) is not None:
-            groups = list(ClusterCondition(0, 0, cut=cut, dead=down).find_connected_components(self.nodes))
+            groups = list(ClusterFaultState(0, 0, cut=cut, dead=down).find_connected_components(self.nodes))
             if len(groups) == 1 and not down:
                 yield "still connected", self.nodes
                 return
@@ -279,7 +283,7 @@ class FaultEffectiveness:
 
     # --- Whether a majority could have gone on
 
-    def _find_majority_that_served_no_requests(
+    def _find_unavailable_majority(
         self, history: History, clients: _OperationsByInvocationTime, effective: Sequence[Fault]
     ) -> Evidence | None:
         """Return evidence that a majority of the servers served no request during a fault, or None.
@@ -288,14 +292,14 @@ class FaultEffectiveness:
         Call this method only if no operation succeeded during the faults.
         """
         others = [fault for fault in effective if not fault.kind_definition.isolates_nodes]
-        for condition in list_cluster_conditions(history):
+        for condition in list_cluster_fault_states(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
             if condition.is_fault_free or seconds < _DURATION_SHARE_MIN * self.seconds:
                 continue
             if any(one.begin_ns < condition.end_ns and condition.begin_ns < one.end_ns for one in others):
                 continue
             for group in condition.find_connected_components(self.nodes):
-                tried = clients.count(condition.begin_ns, condition.end_ns, sorted(group))
+                tried = clients.count_in_interval(condition.begin_ns, condition.end_ns, sorted(group))
                 if self._is_majority(group) and _is_fully_connected(group, condition) and tried.begun:
                     together = " ".join(node for node in self.nodes if node in group)
                     return Evidence(
@@ -332,7 +336,7 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     return why
 
 
-def _find_fault_trigger_that_never_fired(history: History, done: Sequence[Fault]) -> str | None:
+def _find_unfired_fault_trigger(history: History, done: Sequence[Fault]) -> str | None:
     """Return the name of the cluster event that the faults waited for, if that event never occurred.
 
     `nemesis.moments` defines these trigger events, and `done` lists the injected faults. Return None if no
@@ -383,7 +387,7 @@ def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
     return found
 
 
-def _is_fully_connected(group: frozenset[str], condition: ClusterCondition) -> bool:
+def _is_fully_connected(group: frozenset[str], condition: ClusterFaultState) -> bool:
     """Return whether no link within the group is cut."""
     return not any(sender in group and receiver in group for sender, receiver in condition.cut)
 
@@ -413,7 +417,9 @@ class _OperationsByInvocationTime:
         self._node = history.node[operations.invoke]
         self._codes = {node: code for code, node in enumerate(history.nodes)}
 
-    def count(self, begin_ns: int, end_ns: int, nodes: Sequence[str] | None = None) -> _OperationCounts:
+    def count_in_interval(
+        self, begin_ns: int, end_ns: int, nodes: Sequence[str] | None = None
+    ) -> _OperationCounts:
         """Count the operations that began in the interval. With `nodes`, count only those sent to these
         nodes."""
         begin, end = np.searchsorted(self._begun_ns, [begin_ns, end_ns]).tolist()

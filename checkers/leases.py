@@ -40,7 +40,7 @@ from splitbrain.checkers._common.calls import (
     add_location_to_errors,
     build_evidence_per_anomaly_kind,
 )
-from splitbrain.checkers._common.time_bounds import build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import build_lateness_excuse_details
 from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
@@ -125,7 +125,7 @@ class Leases:
                 outcome="liveness" if {one.kind for one in violations} == {_OVERDUE} else "safety",
                 summary=evidence[0].summary + ("" if violations else " Clock faults allow that."),
                 evidence=evidence,
-                details={**details, **build_details_if_only_late(evidence, _TIMED_KINDS, ["speed"])},
+                details={**details, **build_lateness_excuse_details(evidence, _TIMED_KINDS, ["speed"])},
             )
         if not granted or not any(read.keys for read in reads):
             summary = "There is nothing to check: no read showed the key of a lease."

@@ -41,7 +41,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers._common.time_bounds import (
     NEEDS_QUORUM,
-    build_details_if_only_late,
+    build_lateness_excuse_details,
     is_connection_error,
 )
 from splitbrain.checkers._common.values import make_hashable
@@ -136,7 +136,7 @@ class Locks:
                 "fencing": self.fencing,
                 "lease seconds": self.lease_seconds,
                 "places": self.places,
-                **build_details_if_only_late(evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_lateness_excuse_details(evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

@@ -51,7 +51,7 @@ class _SetPermissionArgument(msgspec.Struct):
     modes: Literal["r", "w", "rw", ""]
 
 
-class _AccessArgument(msgspec.Struct):
+class _AccessRequest(msgspec.Struct):
     user: str
     mode: Literal["r", "w"]
 
@@ -59,7 +59,7 @@ class _AccessArgument(msgspec.Struct):
 class _AccessAttempt(NamedTuple):
     call: Call
     key: str
-    request: _AccessArgument
+    request: _AccessRequest
     is_permitted: bool
 
 
@@ -160,7 +160,7 @@ class _PermissionHistory:
             case "access" if call.ended is not None:
                 key, request = (
                     msgspec.convert(call.begun.key, str),
-                    msgspec.convert(argument, _AccessArgument),
+                    msgspec.convert(argument, _AccessRequest),
                 )
                 self.accesses.append(
                     _AccessAttempt(call, key, request, msgspec.convert(call.ended.value, bool))

@@ -25,7 +25,7 @@ from itertools import combinations
 from typing import Any
 
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM
-from splitbrain.harness.faults.timeline import is_fault
+from splitbrain.harness.faults.timeline import is_fault_operation
 from splitbrain.harness.history import COMPARE, History
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 
@@ -78,7 +78,7 @@ class Replicas:
                     **details,
                     "keys that differ": differing,
                     "differences": value["differences"],
-                    **_build_details_if_only_lagging(history, value),
+                    **_build_lag_excuse_details(history, value),
                 },
             )
         if silent or not nodes:
@@ -100,7 +100,7 @@ class Replicas:
         )
 
 
-def _build_details_if_only_lagging(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
+def _build_lag_excuse_details(history: History, comparison: Mapping[str, Any]) -> dict[str, list[str]]:
     """Return `Verdict.details` that let the run excuse differences between replicas as replication lag.
 
     `comparison` is the result of comparing the replicas. A replica cannot catch up while its leader or its
@@ -114,7 +114,7 @@ def _build_details_if_only_lagging(history: History, comparison: Mapping[str, An
     """
     if any(_has_version_with_two_values(copies) for copies in comparison["differences"].values()):
         return {}
-    faults = [begun.index for begun, _ in history.nemesis if is_fault(begun.f)]
+    faults = [begun.index for begun, _ in history.nemesis if is_fault_operation(begun.f)]
     later = history.ops[max(faults, default=0) :]
     stuck = {op.node for op in later if op.type == "invoke"} - {op.node for op in later if op.type == "ok"}
     if not stuck.isdisjoint(comparison["nodes"]):

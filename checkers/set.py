@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
+from splitbrain.checkers._common.initial_values import expand_initial_option
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import FAIL, OK, History
@@ -61,7 +61,7 @@ class Set:
             return self._build_unknown_verdict("There is nothing to judge: no client did anything.")
         arguments = history.arguments(operations)
         try:
-            first = resolve_specified_initial_values(history, self.initial)
+            first = expand_initial_option(history, self.initial)
         except NotARegister as error:
             return self._build_unknown_verdict(f"Not judged: {error}.")
         sets: list[_LastReadAnalysis] = []

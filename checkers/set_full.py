@@ -32,11 +32,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
+from splitbrain.checkers._common.initial_values import expand_initial_option
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, make_hashable
-from splitbrain.harness.faults.timeline import is_fault
+from splitbrain.harness.faults.timeline import is_fault_operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -68,15 +68,14 @@ class SetFull:
         """
         if self.converges is None:
             return None
-        changes = (op.time for op in history.ops if op.f == "add" or is_fault(op.f))
+        changes = (op.time for op in history.ops if op.f == "add" or is_fault_operation(op.f))
         return max(changes, default=0) + self.converges * 1e9
 
     def check(self, history: History) -> Verdict:
         sets: dict[Any, _SetHistory] = {}
         try:
             first = {
-                history.keys[key]: held
-                for key, held in resolve_specified_initial_values(history, self.initial).items()
+                history.keys[key]: held for key, held in expand_initial_option(history, self.initial).items()
             }
         except NotARegister as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {error}.")

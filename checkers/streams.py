@@ -233,9 +233,7 @@ class _StreamHistory:
         read: dict[int, _ObservedMessage] = {}
         for record in (record for scan in self.scans for record in scan.records):
             if record.offset is not None:
-                yield from _check_messages_are_equal(
-                    "divergent", read.setdefault(record.offset, record), record
-                )
+                yield from _find_message_mismatch("divergent", read.setdefault(record.offset, record), record)
         for scan in self.scans:
             offsets = {record.offset for record in scan.records if record.offset is not None}
             end = max(offsets, default=-1)
@@ -245,9 +243,7 @@ class _StreamHistory:
                     yield _Anomaly("divergent", record.message, text, (record.event, scan.begin, scan.end))
         for record in self.acknowledged.values():
             if record.offset is not None:
-                yield from _check_messages_are_equal(
-                    "misplaced", record, read.setdefault(record.offset, record)
-                )
+                yield from _find_message_mismatch("misplaced", record, read.setdefault(record.offset, record))
 
     def _find_unsent_and_duplicated_messages(self, scan: _StreamScan) -> Iterator[_Anomaly]:
         for record in scan.records:
@@ -276,9 +272,7 @@ class _StreamHistory:
                 newest = sent, record
 
 
-def _check_messages_are_equal(
-    kind: str, one: _ObservedMessage, other: _ObservedMessage
-) -> Iterator[_Anomaly]:
+def _find_message_mismatch(kind: str, one: _ObservedMessage, other: _ObservedMessage) -> Iterator[_Anomaly]:
     if one.message != other.message:
         yield _Anomaly(kind, one.message, f"{one}, but {other}", (one.event, other.event))
 

@@ -247,12 +247,12 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
         ],
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=collect_versions(),
-        said=collect_declared_properties(test, world),
+        said=collect_adapter_and_world_properties(test, world),
         judging=collect_verdict_settings(test),
     )
 
 
-def collect_declared_properties(test: Test, world: World) -> AdapterAndWorldPropertiesRecord:
+def collect_adapter_and_world_properties(test: Test, world: World) -> AdapterAndWorldPropertiesRecord:
     """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
     from splitbrain.harness.systems import Replicated
 
@@ -298,7 +298,9 @@ def find_workload(name: str) -> Workload:
     from splitbrain.harness import registry
     from splitbrain.harness.test import Workload
 
-    made: Workload = registry.create_by_name("workload", name, workloads.get_workload_class_paths(), Workload)
+    made: Workload = registry.instantiate_class_by_name(
+        "workload", name, workloads.get_workload_class_paths(), Workload
+    )
     return made
 
 
@@ -350,7 +352,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in workload_checkers]
     if test.options.speed != 1 and _may_serve_stale_reads(test.promise, test.options):
-        judges = [_TimeBoundChecker(one) for one in judges]
+        judges = [_TimingSensitiveChecker(one) for one in judges]
     if compared:
         # Replicas must converge even if the system does not give the workload's promise.
         judges.append(
@@ -361,7 +363,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     if test.promise is not None and test.promise.totally_available:
         available = TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED))
         restricted = restrict_checker_to_promise(available, test.promise, test.nodes)
-        judges.append(restricted if test.options.speed == 1 else _TimeBoundChecker(restricted))
+        judges.append(restricted if test.options.speed == 1 else _TimingSensitiveChecker(restricted))
     return [*judges, faults]
 
 
@@ -377,7 +379,7 @@ def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
     )
 
 
-class _TimeBoundChecker:
+class _TimingSensitiveChecker:
     """A wrapper for a checker whose violations may be caused by a slow machine instead of a bug.
 
     With `--speed`, the machine seems slower to the cluster. The wrapper therefore adds "speed" to the

@@ -36,10 +36,10 @@ from splitbrain.harness.options import (
     resolve,
     validate,
 )
-from splitbrain.harness.suite.run import OUTCOME, Promise
+from splitbrain.harness.suite.run import OUTCOME, PromiseTestRun
 
 if TYPE_CHECKING:
-    from splitbrain.harness.suite.night import Night, PlannedRun
+    from splitbrain.harness.suite.night import PlannedRun, PytestNightRunner
     from splitbrain.harness.test import Test
 
 FIXTURE = "splitbrain_promise"
@@ -92,7 +92,7 @@ def pytest_configure_node(node: Any) -> None:
 
 
 _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
-_NIGHT: pytest.StashKey[Night] = pytest.StashKey()
+_NIGHT: pytest.StashKey[PytestNightRunner] = pytest.StashKey()
 _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
 """Why this machine cannot run real processes, if the session fell back to the simulator."""
 
@@ -112,15 +112,15 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     metafunc.parametrize(FIXTURE, plans, ids=["-".join(plan) for plan in plans], indirect=True)
 
 
-def _plan_night(config: pytest.Config) -> Night:
+def _plan_night(config: pytest.Config) -> PytestNightRunner:
     """Plan this session's night. Raises UsageError if the options or the plan are invalid."""
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.suite.night import Night
+    from splitbrain.harness.suite.night import PytestNightRunner
 
     if hasattr(config, "workerinput") or getattr(config.option, "numprocesses", None):
         raise pytest.UsageError("--nightly already runs in parallel: leave out -n")
     try:
-        return Night(config)
+        return PytestNightRunner(config)
     except PlanError as error:
         raise pytest.UsageError(str(error)) from error
 
@@ -207,7 +207,7 @@ def _build_test(config: pytest.Config, workload: str, nemesis: str) -> Test:
 
 
 @pytest.fixture
-def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | PlannedRun:
+def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | PlannedRun:
     """Provide one run: a workload under the selected nemesis. Call its `run()` method.
 
         def test_my_system(splitbrain_promise):
@@ -229,7 +229,9 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | PlannedRun:
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
-    return Promise(config, record, test, request.node.user_properties, _list_selected_workloads(config))
+    return PromiseTestRun(
+        config, record, test, request.node.user_properties, _list_selected_workloads(config)
+    )
 
 
 # --- Output ----------------------------------------------------------------------------------------------
@@ -248,7 +250,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
         get_option_value(config.option, name) for name in ("system", "world", "seed", "store")
     )
     lines = [f"splitbrain: {system} in world {world}, seed {seed}, results in {Path(store_path).resolve()}"]
-    places = resolve.find_named_hosts(config.option)
+    places = resolve.list_user_specified_hosts(config.option)
     if places is not None:
         named = zip(resolve.list_node_names(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")

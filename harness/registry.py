@@ -62,7 +62,7 @@ class UnknownName(Exception):
 
 def create_world(name: str) -> World:
     """Return a new instance of the named world. Raises UnknownName."""
-    made: World = create_by_name("world", name, WORLDS, World)
+    made: World = instantiate_class_by_name("world", name, WORLDS, World)
     return made
 
 
@@ -78,11 +78,11 @@ def iter_known_results(names: Sequence[str]) -> Iterator[tuple[str, KnownResult]
 
 def create_system(name: str) -> System:
     """Return a new instance of the named system's adapter. Raises UnknownName."""
-    made: System = create_by_name("system", name, SYSTEMS, System)
+    made: System = instantiate_class_by_name("system", name, SYSTEMS, System)
     return made
 
 
-def create_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
+def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
     """Look up the class called `name`, and return a new instance of it.
 
     `name` is either `module:Class`, or a key of `table`, which maps built-in names to that form. `kind` is a

@@ -20,7 +20,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
-from splitbrain.harness.systems.lookups import LeaderLookupRecorder, Lookup
+from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
 from splitbrain.harness.verdict import Verdict, Violation
 from splitbrain.harness.worlds import (
     Cluster,
@@ -369,7 +369,7 @@ class Script:
     phase times, and each phase ends with its last operation."""
     rejoined_ns: int = 0
     """The earliest time at which the nodes that `Package.core` took down may return."""
-    lookups: Sequence[Lookup] = ()
+    lookups: Sequence[LeaderLookup] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from splitbrain.harness.suite.night import PlannedRun
-    from splitbrain.harness.suite.run import Promise
+    from splitbrain.harness.suite.run import PromiseTestRun
 
 
-def test_promise(splitbrain_promise: Promise | PlannedRun) -> None:
+def test_promise(splitbrain_promise: PromiseTestRun | PlannedRun) -> None:
     """Run the workload against the system under the nemesis; every checker must say `valid`."""
     splitbrain_promise.run()

@@ -18,7 +18,7 @@ from typing import Any
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.systems import ask_for_leader
+from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
@@ -96,7 +96,7 @@ class CrashPointNemesis:
             await asyncio.sleep(delay)
             cluster = environment.cluster
             if plan.get("heirless") and node != plan.get("leader"):
-                for one in await _find_nodes_that_may_hold_lost_record(environment, plan):
+                for one in await _find_possible_record_holders(environment, plan):
                     await cluster.kill(one)
             if cluster.is_process_running(node) or node in environment.taken:
                 return
@@ -141,9 +141,7 @@ class CrashPointNemesis:
         }
 
 
-async def _find_nodes_that_may_hold_lost_record(
-    environment: Environment, plan: Mapping[str, Any]
-) -> list[str]:
+async def _find_possible_record_holders(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
     """Return the surviving nodes that may have a copy of a record, such as a vote, that was lost in a crash.
 
     `plan` describes the crash-point fault, and `plan["record"]` is the type of record.
@@ -154,7 +152,7 @@ async def _find_nodes_that_may_hold_lost_record(
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.restrict_to_datacenter_of(away[0]) if away else environment.options
     if plan["record"] != "any":
-        heir = await ask_for_leader(environment.system, environment.cluster, home)
+        heir = await try_fetch_leader(environment.system, environment.cluster, home)
         return [] if heir is None else [heir]
     return [node for node in home.nodes[: home.servers] if node not in away]
 

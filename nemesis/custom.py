@@ -97,7 +97,9 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
     """
     try:
         own: Nemesis = (
-            _PlaceholderNemesis() if from_record else registry.create_by_name("nemesis", name, {}, Nemesis)
+            _PlaceholderNemesis()
+            if from_record
+            else registry.instantiate_class_by_name("nemesis", name, {}, Nemesis)
         )
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error

@@ -161,13 +161,13 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
         case "all":
             return everything, {}
         case "one":
-            one = targets.choose_one_node(environment)
+            one = targets.choose_node_preferring_running(environment)
             return [link for link in everything if one in link], {}
         case "leader":
             leader, note = await targets.choose_leader(environment)
             return [link for link in everything if leader in link], note
         case "to-one" | "from-one":
-            one, end = targets.choose_one_node(environment), specification == "to-one"
+            one, end = targets.choose_node_preferring_running(environment), specification == "to-one"
             return [link for link in everything if link[end] == one], {}
         case "pair":
             pair = random.sample(nodes, 2)

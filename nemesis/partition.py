@@ -124,7 +124,7 @@ async def _draw_grudge(
             node, note = await targets.choose_leader(environment, target)
             sides = grudges.split_one(nodes, node)
         case "one":
-            sides = grudges.split_one(nodes, targets.choose_one_node(environment))
+            sides = grudges.split_one(nodes, targets.choose_node_preferring_running(environment))
         case str() if target.startswith(POSITION):
             sides = grudges.split_one(nodes, targets.resolve_numbered_server_target(environment, target))
         case "halves":

@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.timeline import is_fault, is_fault_start, parse_fault_name
+from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper, fill_in_process_and_time
 from splitbrain.harness.history import Op
@@ -75,16 +75,16 @@ class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
     def update(self, context: Context, event: Op) -> Generator:
         updated = GeneratorWrapper.update(self, context, event)
         assert isinstance(updated, RetryingFaultSchedule)
-        if self.order is None or not isinstance(event.value, Mapping) or not is_fault(event.f):
+        if self.order is None or not isinstance(event.value, Mapping) or not is_fault_operation(event.f):
             return updated
         if event.f == self.order.f and event.value.get(ALL_DOWN):
             return msgspec.structs.replace(updated, missed=True)
-        if self.missed and self.due is None and _has_operation_started_nodes(event):
+        if self.missed and self.due is None and _has_started_any_node(event):
             return msgspec.structs.replace(updated, due=event.time + nanoseconds(BOOT_SECONDS))
         return updated
 
 
-def _has_operation_started_nodes(completed: Op) -> bool:
+def _has_started_any_node(completed: Op) -> bool:
     """Return whether this completed nemesis operation started or restarted any node."""
     starts = (
         not is_fault_start(completed.f)

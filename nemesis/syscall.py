@@ -28,7 +28,7 @@ import msgspec
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
-from splitbrain.harness.faults.values import SyscallValue
+from splitbrain.harness.faults.values import SyscallFaultValue
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import (
@@ -67,8 +67,8 @@ class SyscallNemesis:
     """The nemesis that delays or fails a system call on a file, or kills the node at that call.
 
     The value of its start operation is [target, action, phase], such as ["leader", "kill", "running"]. It may
-    also be a `harness.faults.values.SyscallValue`, which specifies every detail of the fault. Each run needs
-    its own instance.
+    also be a `harness.faults.values.SyscallFaultValue`, which specifies every detail of the fault. Each run
+    needs its own instance.
     """
 
     def __init__(self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float) -> None:
@@ -81,7 +81,7 @@ class SyscallNemesis:
         self._kind = kind
         self._calls = calls
         self._catch_up_seconds = catch_up_seconds
-        self._plans: dict[str, SyscallValue] = {}
+        self._plans: dict[str, SyscallFaultValue] = {}
         """The active fault of each node."""
         self._down_after_fault: set[str] = set()
         """The nodes with an active fault that has already caused an exit."""
@@ -108,11 +108,13 @@ class SyscallNemesis:
         target = given if isinstance(given, Mapping) else given[0]
         nodes, note = await targets.choose_nodes(environment, target)
         if isinstance(given, Mapping):
-            plan = msgspec.convert({**given, "nodes": nodes}, SyscallValue)
+            plan = msgspec.convert({**given, "nodes": nodes}, SyscallFaultValue)
         else:
             surveys = await asyncio.gather(*map(cluster.count_file_calls, environment.cluster.nodes))
             counts = [count for survey in surveys for count in survey]
-            plan = self._draw_plan(environment, nodes, given[1], given[2] if counts else RUNNING, counts)
+            plan = self._draw_fault_plan(
+                environment, nodes, given[1], given[2] if counts else RUNNING, counts
+            )
             if not counts and "write" in self._calls:
                 note["unwritten"] = nodes
         await asyncio.gather(*(self._arm_fault(environment, cluster, node, plan) for node in nodes))
@@ -123,14 +125,14 @@ class SyscallNemesis:
             **note,
         }
 
-    def _draw_plan(
+    def _draw_fault_plan(
         self,
         environment: Environment,
         nodes: list[str],
         action: Any,
         phase: str,
         counts: Sequence[FileCallCount],
-    ) -> SyscallValue:
+    ) -> SyscallFaultValue:
         """Choose at random the details of a fault on `nodes`.
 
         The details are the system call, the class of files, which occurrence of the call is hit, how long the
@@ -150,7 +152,7 @@ class SyscallNemesis:
         per_process = totals[call, file] / max(1, processes)
         ordinal_max = min(_ORDINAL_MAX, per_process if phase == RECOVERY else math.sqrt(per_process))
         absence = {RECOVERY: BOOT_SECONDS[0], CATCH_UP: self._catch_up_seconds}
-        return SyscallValue(
+        return SyscallFaultValue(
             nodes=nodes,
             call=call,
             file=file,
@@ -178,7 +180,7 @@ class SyscallNemesis:
         return {RUNNING: +later, RECOVERY: at_restarts, CATCH_UP: at_restarts + later}[phase]
 
     async def _arm_fault(
-        self, environment: Environment, cluster: SyscallFaultCluster, node: str, plan: SyscallValue
+        self, environment: Environment, cluster: SyscallFaultCluster, node: str, plan: SyscallFaultValue
     ) -> None:
         if plan.absence is not None:
             await environment.cluster.kill(node)
@@ -257,7 +259,7 @@ class SyscallNemesis:
         }
 
 
-def _describe_plan(plan: SyscallValue) -> str:
+def _describe_plan(plan: SyscallFaultValue) -> str:
     """Return a phrase for reports, such as "hold-kill at write 3 of wal/#.log after a restart"."""
     file = "any file" if plan.file == ANY_FILE else plan.file
     restart = "" if plan.absence is None else " after a restart"

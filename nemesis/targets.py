@@ -80,7 +80,7 @@ async def choose_leader(environment: Environment, target: str = LEADER) -> tuple
     return found
 
 
-def choose_one_node(environment: Environment) -> str:
+def choose_node_preferring_running(environment: Environment) -> str:
     """Choose the single node that a network fault with the target "one" hits. Prefer a running node."""
     cluster, random = environment.cluster, environment.random
     node = environment.one or random.choice(cluster.nodes)

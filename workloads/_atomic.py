@@ -45,7 +45,7 @@ class AtomicClient(Protocol):
         """Read the keys and write the values that `change` computes from them, in one transaction."""
         ...
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+    async def execute_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         """Execute micro-operations (`workloads._transactions`) in order, and return them with the values
         read."""
         ...
@@ -75,7 +75,7 @@ class OneShotAtomicClient:
 
     def __init__(self, client: Any) -> None:
         self._client: OneShotTransactions = client
-        self.perform, self.close = client.execute_one_shot_transaction, client.close
+        self.execute_transaction, self.close = client.execute_one_shot_transaction, client.close
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
         return {
@@ -105,7 +105,7 @@ class InteractiveAtomicClient:
             for key, value in change({key: await client.read(key) for key in keys}).items():
                 await client.write(key, value)
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+    async def execute_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         done = []
         async with self._open_transaction() as client:
             for f, key, argument in micros:
@@ -166,7 +166,7 @@ class OptimisticAtomicClient:
         if written and not await self._client.write_all(written, versions):
             raise Refused("another transaction came in between")
 
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+    async def execute_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         first: dict[str, str] = {}
         for f, key, _ in micros:
             first.setdefault(key, f)

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from splitbrain.harness.test import Test
 
 
-def has_fresh_reads(test: Test) -> bool:
+def must_reads_be_fresh(test: Test) -> bool:
     """Return whether every read in this test must reflect all writes that were acknowledged before the read
     began."""
     return test.requires_fresh_reads and test.options.reads != "stale"
 
 
-def has_monotonic_server_reads(test: Test) -> bool:
+def must_server_reads_be_monotonic(test: Test) -> bool:
     """Return whether this test requires that each server's successive reads never go back to an older state.
 
     The only exception is a test in the read mode "default" that does not require fresh reads. In that mode, a
@@ -28,4 +28,4 @@ def list_servers_with_monotonic_reads(test: Test) -> Sequence[str]:
     If there are none, return `("",)`, because a checker takes an empty sequence to mean all nodes.
     """
     # Checkers take an empty sequence for all nodes, so the empty name stands for none.
-    return test.nodes[: test.options.servers] if has_monotonic_server_reads(test) else ("",)
+    return test.nodes[: test.options.servers] if must_server_reads_be_monotonic(test) else ("",)

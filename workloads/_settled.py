@@ -7,7 +7,7 @@ from splitbrain.harness.generator import Source
 from splitbrain.harness.test import Test
 
 
-def delay_by_staleness_bound(test: Test, reads: Source) -> Source:
+def read_after_staleness_bound(test: Test, reads: Source) -> Source:
     """Return a generator that runs `reads` on each thread, after a pause that lets stale replicas catch up.
 
     The pause lasts `test.promise.staleness` seconds, the most by which a read may lag behind the writes. If
@@ -18,4 +18,4 @@ def delay_by_staleness_bound(test: Test, reads: Source) -> Source:
 
 
 # The name in earlier releases.
-once_settled = delay_by_staleness_bound
+once_settled = read_after_staleness_bound

@@ -41,7 +41,7 @@ class TransactionClient:
     async def invoke(self, operation: Operation) -> Any:
         if operation.f != "txn":
             raise ValueError(f"no transaction: {operation.f}")
-        return await self._client.perform(operation.value)
+        return await self._client.execute_transaction(operation.value)
 
 
 def get_consistency_models(promise: Promise | None) -> tuple[str, ...]:
@@ -99,7 +99,7 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
                 transaction.append(["r", after.keys[at].key, None])
             else:
                 transaction.append([after.write, after.keys[at].key, after.keys[at].writes + 1])
-                after = after._copy_with_incremented_write_count(at)
+                after = after._copy_after_write(at)
         return Operation("txn", transaction, None, process, context.time), after
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -111,7 +111,7 @@ class TransactionGenerator(msgspec.Struct, frozen=True):
         )
         return TransactionGenerator(self.write, keys, self.made, self.retired)
 
-    def _copy_with_incremented_write_count(self, key_index: int) -> TransactionGenerator:
+    def _copy_after_write(self, key_index: int) -> TransactionGenerator:
         """Return a copy of the generator that has counted one more write to `self.keys[key_index]`.
 
         If that key has now had WRITES_PER_KEY writes, the copy replaces it with a new key.

@@ -17,7 +17,7 @@ from splitbrain.harness.systems.clients import Counting
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._settled import delay_by_staleness_bound
+from splitbrain.workloads._settled import read_after_staleness_bound
 
 KEY = "counter"
 
@@ -32,7 +32,7 @@ class Counter(Workload):
         return gen.mix(gen.repeat(Operation("add", 1, KEY)), gen.repeat(Operation("read", None, KEY)))
 
     def final_generator(self, test: Test) -> Source:
-        reads = delay_by_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read", None, KEY))))
+        reads = read_after_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read", None, KEY))))
         if test.promise is None or test.promise.staleness is None:
             return reads
         # Only the final reads are judged. Earlier reads must not have brought the nodes up to date for them.

@@ -40,7 +40,7 @@ class FailoverWorkload(Workload):
     rate = 20.0
 
     def generator(self, test: Test) -> Source:
-        owners = dict(_choose_registration_thread_per_datacenter(test))
+        owners = dict(_choose_registration_threads(test))
         lost = test.make_random_generator("failover").choice(sorted(owners))
         back_ns = nanoseconds(test.time_limit + BACK_SECONDS)
         changes = [
@@ -48,7 +48,7 @@ class FailoverWorkload(Workload):
                 partial(eq, owner),
                 _schedule_service_outage(datacenter, back_ns)
                 if datacenter == lost
-                else _build_service_registration_generator(datacenter),
+                else _register_service_until_ok(datacenter),
             )
             for datacenter, owner in owners.items()
         ]
@@ -94,7 +94,7 @@ class FailoverClient(ServicesClient):
         return await super().invoke(operation)
 
 
-def _choose_registration_thread_per_datacenter(test: Test) -> Iterator[tuple[str, int]]:
+def _choose_registration_threads(test: Test) -> Iterator[tuple[str, int]]:
     """Yield each datacenter's name with the client thread that registers the service there.
 
     That is the first thread that connects to the datacenter's last node.
@@ -108,7 +108,7 @@ def _choose_registration_thread_per_datacenter(test: Test) -> Iterator[tuple[str
         yield test.options.get_datacenter_of(one.nodes[-1]), threads[0]
 
 
-def _build_service_registration_generator(datacenter: str, at_ns: int = 0) -> Generator:
+def _register_service_until_ok(datacenter: str, at_ns: int = 0) -> Generator:
     """Return a generator that retries the registration of a service instance until it succeeds.
 
     Each attempt uses a new instance name, because an earlier attempt with an unknown outcome may have taken
@@ -127,5 +127,5 @@ def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:
     return (
         Operation("register", first, SERVICE),
         gen.until_ok(gen.repeat(Operation("deregister", first, SERVICE, time=LOST_NS))),
-        _build_service_registration_generator(datacenter, back_ns),
+        _register_service_until_ok(datacenter, back_ns),
     )

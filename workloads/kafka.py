@@ -21,7 +21,7 @@ from splitbrain.harness.systems.clients import NOT_SENT, Refused, Streaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._settled import delay_by_staleness_bound
+from splitbrain.workloads._settled import read_after_staleness_bound
 
 KEYS = ("1", "2", "3", "4")
 SHARES = {"send": 0.45, "poll": 0.4, "commit": 0.1, "resume": 0.05}
@@ -40,7 +40,7 @@ class Kafka(Workload):
 
     def final_generator(self, test: Test) -> Source:
         drains = (gen.until_ok(gen.repeat(Operation("drain", key=key))) for key in KEYS)
-        return delay_by_staleness_bound(test, gen.concat(*drains))
+        return read_after_staleness_bound(test, gen.concat(*drains))
 
     def make_probe_operation(self) -> Operation:
         return Operation("poll", key=KEYS[0])

@@ -149,7 +149,7 @@ class PermissionGenerator(msgspec.Struct, frozen=True):
         elif self.active and random.random() < CHANGE_SHARE:
             operation = _draw_permission_change(random, random.choice(self.active))
             if operation.f == "remove" and len(operation.value) == 1:
-                following = self._copy_without_tenant(operation.key)
+                following = self._copy_with_tenant_deactivated(operation.key)
         else:
             tenant = random.choice(self.active if self.active and random.random() < 0.6 else self.tenants)
             request = {"user": random.choice(_list_user_names(tenant)), "mode": random.choice("rw")}
@@ -159,9 +159,13 @@ class PermissionGenerator(msgspec.Struct, frozen=True):
     def update(self, context: Context, event: Op) -> Generator:
         if event.type == "ok" and event.f == "create" and isinstance(event.key, int):
             return replace(self, tenants=(*self.tenants, event.key), active=(*self.active, event.key))
-        return self._copy_without_tenant(event.key) if event.type == "info" and event.f in CHANGES else self
+        return (
+            self._copy_with_tenant_deactivated(event.key)
+            if event.type == "info" and event.f in CHANGES
+            else self
+        )
 
-    def _copy_without_tenant(self, tenant: object) -> PermissionGenerator:
+    def _copy_with_tenant_deactivated(self, tenant: object) -> PermissionGenerator:
         return replace(self, active=tuple(one for one in self.active if one != tenant))
 
 

@@ -29,7 +29,7 @@ from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refuse
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._settled import delay_by_staleness_bound
+from splitbrain.workloads._settled import read_after_staleness_bound
 
 ROOT = "rev/"
 PREFIXES = (ROOT, f"{ROOT}a/", f"{ROOT}b/")
@@ -88,7 +88,7 @@ class Revisions(Workload):
         )
 
     def final_generator(self, test: Test) -> Source:
-        return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(self.make_probe_operation())))
+        return read_after_staleness_bound(test, gen.until_ok(gen.repeat(self.make_probe_operation())))
 
     def make_probe_operation(self) -> Operation:
         return Operation("read", key=ROOT)

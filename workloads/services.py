@@ -24,7 +24,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._freshness import has_fresh_reads, list_servers_with_monotonic_reads
+from splitbrain.workloads._freshness import list_servers_with_monotonic_reads, must_reads_be_fresh
 
 SERVICES = ("web", "db", "batch")
 """The services' names. The last has at most one instance, from one client, so it disappears entirely at
@@ -78,7 +78,7 @@ class Services(Workload):
         )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        fresh = has_fresh_reads(test)
+        fresh = must_reads_be_fresh(test)
         indexes: Checker = LookupIndexes(
             fresh=fresh, nodes=list_servers_with_monotonic_reads(test), required=False
         )

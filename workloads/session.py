@@ -26,7 +26,7 @@ from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._freshness import has_fresh_reads, has_monotonic_server_reads
+from splitbrain.workloads._freshness import must_reads_be_fresh, must_server_reads_be_monotonic
 
 KEYS = 3
 WRITES = 0.35
@@ -66,8 +66,8 @@ class Session(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         servers = ServerLocalReads(test.nodes[: test.options.servers], one_sequence=True)
         return (
-            *([servers] if has_monotonic_server_reads(test) else []),
-            Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),
+            *([servers] if must_server_reads_be_monotonic(test) else []),
+            Sessions((*SINGLE, "causal") if must_reads_be_fresh(test) else ()),
             Staleness(
                 0.0 if test.promise is None or test.promise.forbids_stale_reads else test.promise.staleness
             ),

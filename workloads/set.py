@@ -19,7 +19,7 @@ from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._settled import delay_by_staleness_bound
+from splitbrain.workloads._settled import read_after_staleness_bound
 
 PREFIX = "set/"
 ADDS_PER_READ = 15
@@ -35,7 +35,7 @@ class Set(Workload):
         return _generate_operations()
 
     def final_generator(self, test: Test) -> Source:
-        return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read"))))
+        return read_after_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read"))))
 
     def make_probe_operation(self) -> Operation:
         return Operation("read")

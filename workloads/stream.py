@@ -185,7 +185,7 @@ class StreamClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "publish":
-                return _build_result_or_raise_if_unacknowledged(
+                return _require_acknowledgements(
                     await _publish_messages(self._client, operation.value, WAIT_SECONDS)
                 )
             case "flush":
@@ -221,7 +221,7 @@ class StreamClient:
             self._flushing_since = now
         acknowledged = await _publish_messages(self._client, [first], FLUSH_SECONDS)
         if acknowledged or now - self._flushing_since < STALL_SECONDS:
-            return _build_result_or_raise_if_unacknowledged(acknowledged)
+            return _require_acknowledgements(acknowledged)
         try:
             other = await self._connect()
             try:
@@ -234,14 +234,14 @@ class StreamClient:
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
             return {"acknowledged": on_other, "stalled": round(now - self._flushing_since, 1)}
-        return _build_result_or_raise_if_unacknowledged(on_other + on_own)
+        return _require_acknowledgements(on_other + on_own)
 
 
 async def _publish_messages(client: Publishing, messages: Sequence[Any], wait: float) -> list[list[Any]]:
     return [list(record) for record in await client.publish(messages, wait)]
 
 
-def _build_result_or_raise_if_unacknowledged(acknowledged: list[list[Any]]) -> dict[str, Any]:
+def _require_acknowledgements(acknowledged: list[list[Any]]) -> dict[str, Any]:
     if not acknowledged:
         raise Unanswered("no message was acknowledged")
     return {"acknowledged": acknowledged}

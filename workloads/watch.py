@@ -22,7 +22,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._freshness import has_fresh_reads, list_servers_with_monotonic_reads
+from splitbrain.workloads._freshness import list_servers_with_monotonic_reads, must_reads_be_fresh
 
 WAIT = 2.0
 """Seconds that a watch waits for a change."""
@@ -58,7 +58,7 @@ class Watch(Workload):
         bound = test.system.get_max_recovery_seconds(test.options)
         return (
             WatchChecker(
-                WAKE, bound, fresh=has_fresh_reads(test), nodes=list_servers_with_monotonic_reads(test)
+                WAKE, bound, fresh=must_reads_be_fresh(test), nodes=list_servers_with_monotonic_reads(test)
             ),
             Availability(bound),
             Stats(),

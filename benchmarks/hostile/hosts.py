@@ -47,7 +47,7 @@ def _read(data: bytes) -> None:
     Path("group_vars/all").write_bytes(second)
     Path(".ssh/part").write_bytes(second)
     try:
-        found = hosts.load("input")
+        found = hosts.load_hosts_with_notes("input")
         lines = [*found.notes, *(host.describe() for host in found.hosts)]
     except SetupError as error:
         lines = [str(error)]

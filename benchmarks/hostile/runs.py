@@ -80,14 +80,14 @@ def _prepare() -> None:
     proconsul = registry.create_system("proconsul")
     bugs = proconsul.list_deliberate_bugs()  # listed by a child process
     type(proconsul).list_deliberate_bugs = lambda self: bugs  # type: ignore[method-assign]
-    find = registry.create_by_name
+    find = registry.instantiate_class_by_name
 
     def find_built_in(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
         if name not in table or (kind == "world" and name in _REMOTE_WORLDS):
             raise registry.UnknownName(f"the fuzzer has no {kind} {name!r}")
         return find(kind, name, table, protocol)
 
-    registry.create_by_name = find_built_in
+    registry.instantiate_class_by_name = find_built_in
 
 
 def _read_plan(data: bytes) -> None:
@@ -113,7 +113,7 @@ def _read_scenario(data: bytes) -> None:
         found.build_test(found.world)
     except (registry.UnknownName, NemesisError):
         return
-    found.index_event_faults()
+    found.index_packet_and_disk_faults()
     formatting.format_timeline(found)
     scenario.write(found, path)
     assert scenario.read(path) == found, "a scenario changed"

@@ -134,7 +134,7 @@ def _serf(kind: int, **fields: object) -> bytes:
 
 
 def streams() -> Iterator[bytes]:
-    events = (serf_messages.EventBucket(1, (("consul:event:a", b"\x80"),)), None)
+    events = (serf_messages.EventsAtLamportTime(1, (("consul:event:a", b"\x80"),)), None)
     user = serf_messages.encode_state(serf_messages.SerfPushPullState(1, {"n2": 1}, ("n3",), 1, events, 1))
     for name, tags in MEMBERS.items():
         for state in wire.MemberState:

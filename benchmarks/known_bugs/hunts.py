@@ -154,7 +154,7 @@ class Hunt:
 
     def _check_version(self, run: Path) -> None:
         """Raise HuntError if the system in a run reported another version than the release's."""
-        version = store.read_test(run).versions.get(self._release.system, "")
+        version = store.read_test_record(run).versions.get(self._release.system, "")
         if version and not re.search(rf"(?<![\d.]){re.escape(self._release.version)}(?!\d)", version):
             raise HuntError(f"{run} tested version {version}, not {self._release}")
 

@@ -32,7 +32,7 @@ from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
 
 
-def resolve_specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
+def expand_initial_option(history: History, initial: Any) -> dict[int, Any]:
     """Return the initial value that the user gave for each key, indexed by position in `history.keys`.
 
     `initial` is one value for all keys, or a map from key to value. If it is INFER_INITIAL, the user gave

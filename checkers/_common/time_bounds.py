@@ -17,7 +17,7 @@ NEEDS_QUORUM = (*NEEDS_RUNNING_NODES, "recovery")
 """The kinds of problem that excuse a late result if the system must serve to produce it."""
 
 
-def build_details_if_only_late(
+def build_lateness_excuse_details(
     evidence: Sequence[Evidence], timed_kinds: Collection[str], problems: Sequence[str]
 ) -> dict[str, list[str]]:
     """Return `Verdict.details` that let the run excuse a verdict whose only violations are missed deadlines.

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from splitbrain.checkers.elle import _findings, cases, graph
     from splitbrain.checkers.elle._guarantees import ObservedVersions
-    from splitbrain.checkers.elle.seen import ReadsAndWrites
+    from splitbrain.checkers.elle.seen import ReadSources
     from splitbrain.checkers.elle.transactions import Transactions
 
 
@@ -92,7 +92,7 @@ class HistoryWithDependencies(Protocol, metaclass=KeepsOldNames):
     def list_unordered_writes(self) -> list[list[Write]]:
         """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
-    def find_read_sources(self) -> ReadsAndWrites:
+    def find_read_sources(self) -> ReadSources:
         """Return which transaction each read got its value from, and each transaction's last write of each
         key."""
 

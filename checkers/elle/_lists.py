@@ -198,14 +198,14 @@ def build_version_orders(
                     failure[k] = min(failure[k], at)
         for at in range(length[k]):
             append = order[first[k] + at]
-            if append >= 0 and not _is_right_after_own_previous_append(lists, position, append):
+            if append >= 0 and not _is_adjacent_to_previous_append(lists, position, append):
                 torn[k] = at
                 break
     return VersionOrders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
 
 
 @njit(cache=True, nogil=True)
-def _is_right_after_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
+def _is_adjacent_to_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
     """Return whether an appended element directly follows its transaction's previous element in the list.
 
     For example, if a transaction appends 1 and then 2, the result for the second append is True in [1, 2],

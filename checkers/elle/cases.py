@@ -171,7 +171,7 @@ class _NonCycleAnomaly:
         return bool(self.columns.low[self.micro] >= 0)
 
     @property
-    def formatted_missed_initial_value(self) -> str:
+    def missed_initial_value_text(self) -> str:
         """The key's initial value as text if the offending read wrongly lacks that value, or else ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
@@ -237,7 +237,7 @@ def _build_intermediate_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
 
 
 def _build_garbage_read_case(anomaly: _NonCycleAnomaly) -> AnomalyCase:
-    if first := anomaly.formatted_missed_initial_value:
+    if first := anomaly.missed_initial_value_text:
         return anomaly.build_case(f"{anomaly.read_description}, although {anomaly.key} held {first} at first")
     what = f"{anomaly.format_element(anomaly.other)}, " if anomaly.is_list else ""
     return anomaly.build_case(f"{anomaly.read_description}: {what}which no transaction wrote")

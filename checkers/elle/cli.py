@@ -330,7 +330,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         workload: Workload = "list-append" if options.model == "list-append" else "rw-register"
         found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
         if found.valid == "invalid" and found.transactions.by_time:
-            found = _confirm_violation_despite_tied_timestamps(
+            found = _reanalyse_with_ties_reordered(
                 formats.read_with_options(file, options.reading), workload, chosen, found
             )
     except NotTransactions as error:
@@ -344,7 +344,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
     return found.to_verdict(), artifacts.to_elle_json(found)
 
 
-def _confirm_violation_despite_tied_timestamps(
+def _reanalyse_with_ties_reordered(
     history: History, workload: Workload, options: AnalysisOptions, analysis: Analysis
 ) -> Analysis:
     """Check that the violation in `analysis` does not depend on the order of events with equal timestamps.

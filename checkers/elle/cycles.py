@@ -379,7 +379,7 @@ def normalize_cycle(steps: list[CycleStep]) -> tuple[CycleStep, ...]:
     Runs of process edges and of real-time edges are merged, and the cycle starts at the transaction that
     began first.
     """
-    return tuple(_rotate_to_first_transaction(_merge_process_and_realtime_edges(steps)))
+    return tuple(_rotate_cycle_to_earliest_transaction(_merge_process_and_realtime_edges(steps)))
 
 
 def _merge_process_and_realtime_edges(steps: list[CycleStep]) -> list[CycleStep]:
@@ -394,7 +394,7 @@ def _merge_process_and_realtime_edges(steps: list[CycleStep]) -> list[CycleStep]
     return kept
 
 
-def _rotate_to_first_transaction(steps: list[CycleStep]) -> Iterator[CycleStep]:
+def _rotate_cycle_to_earliest_transaction(steps: list[CycleStep]) -> Iterator[CycleStep]:
     at = min(range(len(steps)), key=lambda i: steps[i].transaction, default=0)
     yield from steps[at:]
     yield from steps[:at]

@@ -19,7 +19,7 @@ from splitbrain.checkers.elle._writes import build_duplicate_write_error, index_
 from splitbrain.checkers.elle.cycles import CycleStep
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, add_process_or_realtime_edges
 from splitbrain.checkers.elle.orders import Write, group_writes_by_key
-from splitbrain.checkers.elle.seen import ReadsAndWrites
+from splitbrain.checkers.elle.seen import ReadSources
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.checkers.elle.words import (
     EdgeExplanation,
@@ -128,14 +128,14 @@ class ListAppendHistory(metaclass=KeepsOldNames):
                 tails.setdefault((key, transaction), Write(micro, transaction, ()))
         return group_writes_by_key(tails)
 
-    def find_read_sources(self) -> ReadsAndWrites:
+    def find_read_sources(self) -> ReadSources:
         lists, graph = self.lists, self.dependencies
         reads, writers, length = _list_views.find_observed_writers(
             lists, self.orders, self.view, self.prefix, self.happened
         )
         kind, premise = graph.edge % _graph.KINDS, graph.edge // _graph.KINDS
         proven = ((kind == _graph.WR) | (kind == _graph.WW)) & (premise <= _graph.READ_COMMITTED)
-        return ReadsAndWrites(
+        return ReadSources(
             ReadTable(reads, lists.key[reads], lists.of[reads], writers),
             length,
             np.flatnonzero(~lists.reads & (lists.overwritten < 0) & self.happened[lists.of]),

@@ -20,7 +20,7 @@ from splitbrain.checkers.elle._writes import index_writes
 from splitbrain.checkers.elle.cycles import CycleStep
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, add_process_or_realtime_edges
 from splitbrain.checkers.elle.orders import Write, group_writes_by_key
-from splitbrain.checkers.elle.seen import ReadsAndWrites
+from splitbrain.checkers.elle.seen import ReadSources
 from splitbrain.checkers.elle.transactions import NIL, Transactions
 from splitbrain.checkers.elle.words import (
     EdgeExplanation,
@@ -141,7 +141,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
-            chosen = self._add_adjacent_and_concurrent_transactions(chosen)
+            chosen = self._add_related_transactions(chosen)
             if chosen.sum() > len(chosen) // 2:
                 break
             history = RwRegisterHistory.from_transactions(self.transactions.select(chosen))
@@ -151,7 +151,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _add_adjacent_and_concurrent_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    def _add_related_transactions(self, selected: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Return a copy of the mask `selected`, extended by two groups of transactions.
 
         - Each transaction that read from a selected transaction, or that a selected transaction read from.
@@ -199,12 +199,12 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
-    def find_read_sources(self) -> ReadsAndWrites:
+    def find_read_sources(self) -> ReadSources:
         # Include every read of another transaction's write, also the repeated ones that the inference skips.
         writer = self.registers.of[np.maximum(self.saw, 0)]
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
         reads = np.flatnonzero(of_others | (self.saw == NOTHING))
-        return ReadsAndWrites(
+        return ReadSources(
             _build_read_table(self, reads), np.zeros_like(reads), self.find_final_writes(), self.known
         )
 
@@ -473,7 +473,7 @@ class RwRegisterExplainer(metaclass=KeepsOldNames):
         value to the writer of a newer one. The explanation cites other edges of the graph for `level`, nested
         at most `depth` deep.
         """
-        read, number = self._find_read_behind_inferred_edge(level, step, target)
+        read, number = self._find_read_implying_edge(level, step, target)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])
         key, saw = self._decode_key(read), self._decode_value(read)
@@ -499,7 +499,7 @@ class RwRegisterExplainer(metaclass=KeepsOldNames):
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
         return EdgeExplanation(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
-    def _find_read_behind_inferred_edge(self, level: int, step: CycleStep, target: int) -> tuple[int, int]:
+    def _find_read_implying_edge(self, level: int, step: CycleStep, target: int) -> tuple[int, int]:
         """Return the read from which an edge was inferred, and the number of the round that inferred it.
 
         The edge leads from the transaction of `step` to the transaction `target`, in the graph for `level`.

@@ -17,7 +17,7 @@ from splitbrain.checkers.elle import consistency
 Name = Literal["order", "cycles", "visibility", "guarantee", "split transactions", "other models"]
 
 
-class CheckMethodTableRow(NamedTuple):
+class CheckMethodDescription(NamedTuple):
     """The manual's description of one algorithm for checking consistency models: its scope and its cost."""
 
     looks: str
@@ -34,38 +34,38 @@ class ConsistencyModelEntry(NamedTuple):
     """A short statement of what the model guarantees."""
 
 
-METHODS: Mapping[Name, CheckMethodTableRow] = {
-    "cycles": CheckMethodTableRow(
+METHODS: Mapping[Name, CheckMethodDescription] = {
+    "cycles": CheckMethodDescription(
         "the dependencies from each read's writer and from list order have no cycle, and there are no "
         "aborted or intermediate reads",
         "nothing",
         "O(n)",
     ),
-    "visibility": CheckMethodTableRow(
+    "visibility": CheckMethodDescription(
         "some commit order exists in which a reader that observed a transaction reads its writes or newer "
         "ones",
         "more than a billion transactions × clients, under PRAM and causal",
         "O(n^1.5); O(n × clients) for PRAM and causal",
     ),
-    "guarantee": CheckMethodTableRow(
+    "guarantee": CheckMethodDescription(
         "each client's operations on each key, within and across transactions, and the version order that "
         "they require",
         "lists read in conflicting orders; some combinations of guarantees that only PRAM or causal would "
         "prove",
         "O(n); O(n × clients) for several",
     ),
-    "order": CheckMethodTableRow(
+    "order": CheckMethodDescription(
         "some order of the transactions explains the history; unobserved write orders are searched",
         "searches longer than half a second; above 5,000 transactions, if neither an order nor a small "
         "counterexample is found",
         "O(n) for lists, O(n × clients) for registers",
     ),
-    "split transactions": CheckMethodTableRow(
+    "split transactions": CheckMethodDescription(
         "as order, with each transaction split into its reads followed by its writes",
         "as order",
         "twice that of order",
     ),
-    "other models": CheckMethodTableRow(
+    "other models": CheckMethodDescription(
         "violated if a weaker model is violated or a forbidden anomaly is found; holds if a stronger model "
         "holds",
         "histories that satisfy the weaker models and violate the stronger ones",
@@ -205,5 +205,5 @@ def format_markdown_tables() -> str:
 weaker = iter_weaker_decidable_models
 stronger = iter_stronger_decidable_models
 page = format_markdown_tables
-Method = CheckMethodTableRow
+Method = CheckMethodDescription
 Rule = ConsistencyModelEntry

@@ -13,7 +13,7 @@ from splitbrain.checkers.elle.transactions import Transactions
 
 
 @dataclass(frozen=True, slots=True)
-class ReadsAndWrites:
+class ReadSources:
     """A table of which transaction each read got its value from, plus each transaction's final writes.
 
     The table has the same form for lists and registers. The modules `visibility` and `witness` work on it.
@@ -40,4 +40,4 @@ class ReadsAndWrites:
 
 
 # Earlier names.
-Seen = ReadsAndWrites
+Seen = ReadSources

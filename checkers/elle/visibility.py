@@ -40,7 +40,7 @@ from splitbrain.checkers.elle._visibility import NOTHING, CommitOrderEdges
 from splitbrain.checkers.elle.cases import AnomalyCase, EdgeExplainer, build_cycle_case
 from splitbrain.checkers.elle.cycles import Cycle, CycleStep
 from splitbrain.checkers.elle.graph import Graph, add_process_or_realtime_edges
-from splitbrain.checkers.elle.seen import ReadsAndWrites
+from splitbrain.checkers.elle.seen import ReadSources
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.checkers.elle.words import EdgeExplanation, TransactionNames, format_transaction_value
 from splitbrain.checkers.linearizability._zones import intern_values
@@ -103,7 +103,7 @@ class _VisibilityGraphs:
 
     def __init__(self, history: HistoryWithDependencies, sessions: bool) -> None:
         self.transactions = history.transactions
-        self.seen: ReadsAndWrites = history.find_read_sources()
+        self.seen: ReadSources = history.find_read_sources()
         self.happened = history.happened
         self.sessions = sessions
         proven = self.seen.proven

@@ -100,12 +100,12 @@ class ZoneExplainer:
                 self.history,
                 rows,
                 offending_row,
-                assumed_legal_cas_rows=self._find_cas_rows_whose_writer_is_not_in_evidence(operations),
+                assumed_legal_cas_rows=self._find_cas_rows_to_assume_legal(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
         if result_code == _zones.CONFLICT:
-            details["blocks"] = [self._describe_zone(*at[:2]), self._describe_zone(*at[2:])]
+            details["blocks"] = [self._zone_to_json(*at[:2]), self._zone_to_json(*at[2:])]
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind}{where}: {summary}",
@@ -182,7 +182,7 @@ class ZoneExplainer:
             values.append(int(self.columns.observed[writer]))
         return values
 
-    def _find_cas_rows_whose_writer_is_not_in_evidence(self, evidence_operations: Sequence[int]) -> list[int]:
+    def _find_cas_rows_to_assume_legal(self, evidence_operations: Sequence[int]) -> list[int]:
         """Return the compare-and-sets that a diagram of `evidence_operations` must assume to be legal.
 
         The diagram cannot show where a compare-and-set's expected value came from in two cases:
@@ -202,7 +202,7 @@ class ZoneExplainer:
         fs = self.history.operations.f
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
-    def _describe_zone(self, first_finisher: int, last_starter: int) -> dict[str, Any]:
+    def _zone_to_json(self, first_finisher: int, last_starter: int) -> dict[str, Any]:
         """Describe a zone as JSON: the time from the end of `first_finisher` to the start of `last_starter`.
 
         A zone (Gibbons & Korach) belongs to a group of operations: one write, and the reads and

@@ -144,7 +144,7 @@ def search_for_linearization(
     outcome = _interleave_searches(
         searches, _HEAD_START * len(problem_arrays.completion_order), deadline, memory_bytes_max // 2
     )
-    passed = max(run.max_completions_linearized for run in searches)
+    passed = max(run.longest_linearized_prefix_length for run in searches)
     stuck = (
         -1
         if passed == len(problem_arrays.completion_order)
@@ -265,7 +265,7 @@ class _SearchState:
         search_variables[kernel.OPEN] = len(at_once)
 
     @property
-    def max_completions_linearized(self) -> int:
+    def longest_linearized_prefix_length(self) -> int:
         """The length of the longest prefix of operations that the search has linearized so far.
 
         The operations are sorted by completion time. If the search fails, the operation after this prefix is

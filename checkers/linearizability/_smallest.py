@@ -75,7 +75,7 @@ class _Shrinker:
         first, last = self._find_non_linearizable_interval(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        chosen = self._drop_unneeded_operations(begin, end, self._select_operations_within(begin, end))
+        chosen = self._drop_unneeded_operations(begin, end, self._select_overlapping_operations(begin, end))
         ending = np.where(chosen & (self.problem.finish <= end), self.problem.finish, -1)
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
@@ -118,9 +118,9 @@ class _Shrinker:
     def _is_interval_non_linearizable(self, first: int, last: int) -> bool:
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        return self._is_subset_non_linearizable(begin, end, self._select_operations_within(begin, end))
+        return self._is_subset_non_linearizable(begin, end, self._select_overlapping_operations(begin, end))
 
-    def _select_operations_within(self, begin: int, end: int) -> Mask:
+    def _select_overlapping_operations(self, begin: int, end: int) -> Mask:
         """Return a mask of the operations that overlap the events `begin` to `end`.
 
         A read-only operation is included only if it lies entirely in that range.

@@ -77,7 +77,7 @@ def check_versions(history: History, columns: RegisterOperations) -> tuple[Bytes
     return found
 
 
-def may_evidence_contradict_version_numbers(
+def has_version_conflict_in_evidence(
     history: History, columns: RegisterOperations, evidence: Evidence
 ) -> bool:
     """Return whether the operations in `evidence`, without the blamed one, contradict their version numbers.

@@ -54,9 +54,9 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import (
     annotate_with_initial_values,
     convert_initial_keys_to_history_types,
+    expand_initial_option,
     find_candidate_initial_values,
     infer_initial_values,
-    resolve_specified_initial_values,
 )
 from splitbrain.checkers._common.register_columns import (
     FailedCas,
@@ -148,9 +148,7 @@ class Linearizable:
         try:
             if self.initial is INFER_INITIAL:
                 return self._check_with_inferred_initial_values(history)
-            columns = self._build_register_columns(
-                history, resolve_specified_initial_values(history, self.initial)
-            )
+            columns = self._build_register_columns(history, expand_initial_option(history, self.initial))
         except NotARegister as error:
             return _build_unknown_verdict(f"Not judged: {error}.")
         return _LinearizabilityCheck(self, history).check_registers(columns)
@@ -279,7 +277,7 @@ class _LinearizabilityCheck:
 
             def choose_zone_or_version_evidence(zone_violation: ViolationCandidate) -> Evidence:
                 first = zone_violation.evidence()
-                is_mixed = _versioned.may_evidence_contradict_version_numbers(self.history, columns, first)
+                is_mixed = _versioned.has_version_conflict_in_evidence(self.history, columns, first)
                 return build_version_evidence(zone_violation.key) if is_mixed else first
 
             self.violations = [
@@ -321,7 +319,7 @@ class _LinearizabilityCheck:
         sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
-    def _check_kv_key_with_ambiguous_append_order(
+    def _check_ambiguous_kv_key(
         self, key: int, translations: Sequence[RegisterOperations], value_strings: Sequence[str]
     ) -> None:
         """Check a `kv` key whose operations have several possible `translations` to register operations.
@@ -423,7 +421,7 @@ class _LinearizabilityCheck:
         for known in found.known:
             self._check_by_zones(known, found.texts)
         for key, translations in found.choices.items():
-            self._check_kv_key_with_ambiguous_append_order(key, translations, found.texts)
+            self._check_ambiguous_kv_key(key, translations, found.texts)
         return found.left
 
     def _search_remaining_keys(self, tasks: Sequence[_SearchTask]) -> None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from splitbrain.harness.faults.timeline import ClusterCondition, list_cluster_conditions
+from splitbrain.harness.faults.timeline import ClusterFaultState, list_cluster_fault_states
 from splitbrain.harness.history import History
 
 SEEN_ALIVE = frozenset({"alive", "suspect"})
@@ -56,9 +56,9 @@ class MembershipHistory:
     """The names of all agents."""
     samples: list[MembershipView]
     """The views, in invocation order."""
-    injected: list[ClusterCondition]
+    injected: list[ClusterFaultState]
     """The liveness and connectivity over time that the nemesis caused."""
-    known: list[ClusterCondition]
+    known: list[ClusterFaultState]
     """The conditions in `injected`, combined with the graceful departures."""
     departures: list[GracefulLeave]
     end_ns: int
@@ -70,7 +70,7 @@ class MembershipHistory:
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
         departures = list(_find_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
-        injected = list_cluster_conditions(history)
+        injected = list_cluster_fault_states(history)
         known = injected
         for departure in departures:
             known = list(_mark_node_dead_after_graceful_leave(known, departure))
@@ -119,7 +119,7 @@ class MembershipHistory:
                 if target not in after:
                     yield StablePeriod(open_since.pop(target), condition.end_ns), target
 
-    def has_run_throughout(self, node: str, begin_ns: int, end_ns: int) -> bool:
+    def was_running_throughout(self, node: str, begin_ns: int, end_ns: int) -> bool:
         """Return whether the node certainly did not restart or leave during the interval."""
         own = [one for one in self.departures if one.node == node]
         if any(one.leaving_ns <= end_ns and one.there_ns >= begin_ns for one in own):
@@ -138,9 +138,9 @@ class MembershipHistory:
         self, nodes: Iterable[str], first: MembershipView, last: MembershipView
     ) -> bool:
         """Return whether none of the nodes can have restarted or left between the two views."""
-        return all(self.has_run_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
+        return all(self.was_running_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
 
-    def find_agents_that_must_know_of_leave(self, departure: GracefulLeave) -> frozenset[str]:
+    def find_witnesses_of_leave(self, departure: GracefulLeave) -> frozenset[str]:
         """Return the agents that must have learned that a node left gracefully.
 
         They are the agents that were connected to the node before and while it left. The result is empty
@@ -164,20 +164,20 @@ class MembershipHistory:
 
     def _pair_consecutive_cluster_conditions(
         self,
-    ) -> Iterator[tuple[ClusterCondition, ClusterCondition | None]]:
+    ) -> Iterator[tuple[ClusterFaultState, ClusterFaultState | None]]:
         return zip(self.known, [*self.known[1:], None], strict=True)
 
-    def _find_fully_connected_groups(self, condition: ClusterCondition) -> list[frozenset[str]]:
+    def _find_fully_connected_groups(self, condition: ClusterFaultState) -> list[frozenset[str]]:
         return [
             component
             for component in condition.find_connected_components(self.nodes)
             if not any(sender in component and receiver in component for sender, receiver in condition.cut)
         ]
 
-    def _are_connected(self, nodes: frozenset[str], condition: ClusterCondition) -> bool:
+    def _are_connected(self, nodes: frozenset[str], condition: ClusterFaultState) -> bool:
         return any(nodes <= component for component in self._find_fully_connected_groups(condition))
 
-    def _find_unreachable_nodes(self, condition: ClusterCondition, observer: str) -> list[str]:
+    def _find_unreachable_nodes(self, condition: ClusterFaultState, observer: str) -> list[str]:
         for component in condition.find_connected_components(self.nodes):
             if observer in component:
                 return [node for node in self.nodes if node not in component]
@@ -245,8 +245,8 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
 
 
 def _mark_node_dead_after_graceful_leave(
-    conditions: list[ClusterCondition], departure: GracefulLeave
-) -> Iterator[ClusterCondition]:
+    conditions: list[ClusterFaultState], departure: GracefulLeave
+) -> Iterator[ClusterFaultState]:
     """Yield the cluster states in `conditions`, changed so that a node that left gracefully counts as dead.
 
     `departure` names the node. It counts as dead from the end of its leave until it starts to rejoin.

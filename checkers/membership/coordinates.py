@@ -28,8 +28,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from splitbrain.checkers._common.quantiles import compute_quantiles
-from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_details_if_only_late
-from splitbrain.harness.faults.timeline import list_cluster_conditions
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
+from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -61,7 +61,7 @@ class Coordinates:
         pairs = list(_read_estimates(history))
         calm = [
             (one.begin_ns + (int(self.settle * 1e9) if one.begin_ns else 0), one.end_ns)
-            for one in list_cluster_conditions(history)
+            for one in list_cluster_fault_states(history)
             if one.is_fault_free
         ]
         judged = [
@@ -102,7 +102,7 @@ class Coordinates:
                 "bound of the median": self.median,
                 "bound of the 95th percentile": self.p95,
                 "settle seconds": self.settle,
-                **build_details_if_only_late(evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_lateness_excuse_details(evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "formula": self.formula,
             },
         )

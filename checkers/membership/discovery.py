@@ -35,7 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
     find_registered_instances,
@@ -105,7 +105,7 @@ class Discovery:
                 ),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "seconds bound": self.bound,
-                **build_details_if_only_late(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_lateness_excuse_details(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 

@@ -37,7 +37,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
     find_registered_instances,
@@ -125,7 +125,7 @@ class Failover:
                 "judged after the loss of a datacenter": check.after_a_loss,
                 "seconds without the service": round(check.without, 3),
                 "seconds bound": self.bound,
-                **build_details_if_only_late(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_lateness_excuse_details(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 
@@ -168,7 +168,7 @@ class _FailoverCheck:
                         self.without = max(self.without, (answered.time - found_ns) / 1e9)
                         found_ns = answered.time
 
-    def _have_been_connected(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
+    def _are_connected_long_enough(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
         """Return whether two datacenters have been connected for long enough to require failover.
 
         They are connected while each has a majority of its servers running, and no link between their running
@@ -218,7 +218,7 @@ class _FailoverCheck:
             name: _is_any_instance_running(is_running, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
             if datacenter.has_server_majority_in(component)
-            and (name == own or self._have_been_connected(datacenters[own], datacenter, request.time))
+            and (name == own or self._are_connected_long_enough(datacenters[own], datacenter, request.time))
         }
         datacenter, names = response.value
         for name in names:

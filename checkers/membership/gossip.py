@@ -40,7 +40,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
 from splitbrain.checkers.membership._membership import (
     SEEN_ALIVE,
     GracefulLeave,
@@ -93,7 +93,7 @@ class Gossip:
         found = _GossipFindings()
         for stretch, component in membership.find_fully_connected_periods():
             self._check_connected_members_appear_alive(membership, stretch, component, found)
-            self._check_agreement_on_left_or_failed(membership, stretch, component, found)
+            self._check_left_status_agreement(membership, stretch, component, found)
         for observer in membership.nodes:
             for stretch, target in membership.find_unreachable_intervals(observer):
                 self._check_failure_detected(membership, stretch, observer, target, found)
@@ -181,7 +181,7 @@ class Gossip:
                 )
             return
 
-    def _check_agreement_on_left_or_failed(
+    def _check_left_status_agreement(
         self,
         membership: MembershipHistory,
         period: StablePeriod,
@@ -231,9 +231,9 @@ class Gossip:
         if departure.left_ns is None:
             return
         since = departure.left_ns + _to_nanoseconds(self.converge)
-        for observer in sorted(membership.find_agents_that_must_know_of_leave(departure)):
+        for observer in sorted(membership.find_witnesses_of_leave(departure)):
             for sample in membership.find_views(observer, since, departure.back_ns):
-                if not membership.has_run_throughout(observer, departure.leaving_ns, sample.end_ns):
+                if not membership.was_running_throughout(observer, departure.leaving_ns, sample.end_ns):
                     break
                 findings.left += 1
                 if sample.get_status(departure.node) == "failed":
@@ -328,7 +328,7 @@ class Gossip:
                 "violations": len(findings.evidence),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in findings.evidence)),
                 "doubts": doubts,
-                **build_details_if_only_late(findings.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_lateness_excuse_details(findings.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
                 "detect seconds bound": self.detect,
                 "converge seconds bound": self.converge,
                 "converged seconds": converged,

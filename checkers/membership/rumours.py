@@ -35,7 +35,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
-from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
@@ -107,7 +107,7 @@ class UserEvents:
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "spread seconds bound": self.spread,
                 "formula": self.formula,
-                **build_details_if_only_late(check.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
+                **build_lateness_excuse_details(check.evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),
             },
         )
 
@@ -207,7 +207,9 @@ class _UserEventCheck:
             if before is None or before.end.index > look.begin.index:
                 continue
             forgotten = [name for name in before.names if name not in look.names]
-            if forgotten and self.membership.has_run_throughout(look.node, before.begin.time, look.end.time):
+            if forgotten and self.membership.was_running_throughout(
+                look.node, before.begin.time, look.end.time
+            ):
                 text = (
                     f"had delivered {_format_name(forgotten[0])} at "
                     f"{_format_time(before.end)}, and no longer knows of it"

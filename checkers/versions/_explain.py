@@ -50,7 +50,7 @@ class VersionDescriber:
     def get_key(self, version: int) -> int | str | None:
         return self.history.keys[int(self.versions.key[version])]
 
-    def format_on_key_phrase(self, version: int) -> str:
+    def format_key_suffix(self, version: int) -> str:
         """Return " on key x" for the version's key, or "" if it has none."""
         key = self.get_key(version)
         return "" if key is None else f" on key {key}"
@@ -80,7 +80,7 @@ class VersionDescriber:
         """Describe each operation, in invocation order."""
         return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
 
-    def find_first_operation_proving_version(self, version: int) -> int:
+    def find_first_witness_of_version(self, version: int) -> int:
         """Return the operation whose completion was the first proof that `version` had been written.
 
         Return -1 for an initial version.
@@ -104,7 +104,7 @@ class VersionDescriber:
                 writer
             ]
         if versions.by[earlier] < versions.since[later]:
-            witness = self.find_first_operation_proving_version(earlier)
+            witness = self.find_first_witness_of_version(earlier)
             shown = [self.get_writer(earlier), witness, writer]
             text = (
                 f"{self.describe_operation(witness)}, before {self.format_value(later)} was written: "

@@ -265,7 +265,7 @@ class RevisionLog:
             last = self.find_last_change(key, read.at)
             if last is not None and last.value is not None:
                 possible.add(key)
-                certain += not self.may_key_have_been_deleted(last, read.at, read.call)
+                certain += not self.is_key_possibly_deleted(last, read.at, read.call)
         for key, index in self._first_unplaced_put.items():
             if read.selection.has_key(key) and index < read.call.last_index:
                 possible.add(key)
@@ -290,7 +290,7 @@ class RevisionLog:
         )
         return (changes[place] for place in places)
 
-    def may_key_have_been_deleted(self, put: KeyChange, revision: int, observer: Call) -> bool:
+    def is_key_possibly_deleted(self, put: KeyChange, revision: int, observer: Call) -> bool:
         """Return whether the key that `put` wrote may have been deleted again by the time of `revision`.
 
         Only deletes of unknown outcome count, and only if they began before the operation `observer` ended.

@@ -25,7 +25,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import infer_initial_values, resolve_specified_initial_values
+from splitbrain.checkers._common.initial_values import expand_initial_option, infer_initial_values
 from splitbrain.checkers._common.register_columns import RegisterOperations, to_register_columns
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.versions._columns import VersionOrder
@@ -103,7 +103,7 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     """
     from splitbrain.checkers.versions import _order
 
-    columns = to_register_columns(history, "dropped", resolve_specified_initial_values(history, initial))
+    columns = to_register_columns(history, "dropped", expand_initial_option(history, initial))
     first = (
         infer_initial_values(history, columns.with_stale_reads_allowed())
         if initial is INFER_INITIAL

@@ -4,7 +4,7 @@ A *chance* is a read that a node on the minority side answered, and that began a
 was acknowledged on the majority side. The write began after the partition, so it cannot have reached that
 node, and the read must be stale. A run without a chance is no evidence about stale reads.
 
-Only periods with known connectivity count (`harness.faults.timeline.ClusterCondition`), each on its own, so
+Only periods with known connectivity count (`harness.faults.timeline.ClusterFaultState`), each on its own, so
 the result is a lower bound.
 
 Complexity: O(faults x operations during faults).
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.timeline import ClusterCondition, list_cluster_conditions
+from splitbrain.harness.faults.timeline import ClusterFaultState, list_cluster_fault_states
 from splitbrain.harness.history import OK, History
 
 
@@ -43,7 +43,7 @@ def find_forced_stale_reads(
     """
     found = [np.zeros(0, np.int64)]
     cut = False
-    for condition in list_cluster_conditions(history):
+    for condition in list_cluster_fault_states(history):
         if condition.cut and (winning := _find_majority_side(condition, servers, nodes)) is not None:
             cut = True
             found.append(_find_stale_reads_in_partition(history, condition, winning))
@@ -51,7 +51,7 @@ def find_forced_stale_reads(
 
 
 def _find_majority_side(
-    condition: ClusterCondition, servers: Sequence[str], nodes: Sequence[str]
+    condition: ClusterFaultState, servers: Sequence[str], nodes: Sequence[str]
 ) -> frozenset[str] | None:
     """Return the connected group of nodes that has a majority of the servers.
 
@@ -64,7 +64,7 @@ def _find_majority_side(
 
 
 def _find_stale_reads_in_partition(
-    history: History, condition: ClusterCondition, majority_side: frozenset[str]
+    history: History, condition: ClusterFaultState, majority_side: frozenset[str]
 ) -> NDArray[np.int64]:
     operations, time = history.operations, history.time
     begun, ended = time[operations.invoke], time[operations.complete]

@@ -117,7 +117,7 @@ class Revisions:
                 _check_event_order,
                 _check_missed_events,
                 _check_progress_and_cancellation,
-                _check_progress_not_before_watch_start,
+                _check_progress_lower_bound,
             ):
                 yield from check(log, watch)
 
@@ -246,11 +246,7 @@ def _check_key_count(log: RevisionLog, read: Read) -> Iterator[Anomaly]:
 
 def _check_missing_key(log: RevisionLog, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
     last = log.find_last_change(key, revision)
-    if (
-        last is not None
-        and last.value is not None
-        and not log.may_key_have_been_deleted(last, revision, call)
-    ):
+    if last is not None and last.value is not None and not log.is_key_possibly_deleted(last, revision, call):
         text = f"{call} found no {key} at revision {revision}, but {last.witness} shows {last}"
         yield Anomaly("wrong state", f"{text}, and no delete came between", (last.witness, call))
 
@@ -334,7 +330,7 @@ def _check_progress_and_cancellation(log: RevisionLog, watch: Watch) -> Iterator
             return
 
 
-def _check_progress_not_before_watch_start(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
+def _check_progress_lower_bound(log: RevisionLog, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly if a watch reports progress to a revision that lies before the watch's start.
 
     The lowest legal revision is `watch.start - 1`. A client that resumed from a lower one would receive

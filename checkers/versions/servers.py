@@ -227,12 +227,12 @@ class _EvidenceBuilder:
         )
         writer = describer.get_writer(newer)
         text = (
-            f"{describer.describe_operation(earlier_read)}{describer.format_on_key_phrase(newer)}, "
-            f"and then {describer.describe_operation(read)}{describer.format_on_key_phrase(version)}; but "
+            f"{describer.describe_operation(earlier_read)}{describer.format_key_suffix(newer)}, "
+            f"and then {describer.describe_operation(read)}{describer.format_key_suffix(version)}; but "
         )
         if versions.over[version] < versions.since[newer]:
             successor = int(versions.over_by[version])
-            witness = describer.find_first_operation_proving_version(successor)
+            witness = describer.find_first_witness_of_version(successor)
             text += (
                 f"{describer.format_value(version)} had been overwritten "
                 f"before {describer.format_value(newer)} was written: "
@@ -254,7 +254,7 @@ class _EvidenceBuilder:
         operations = describer.add_writers_of_observed_values(operations, read)
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{node} broke {kind}{describer.format_on_key_phrase(version)}: {description}.",
+            summary=f"{node} broke {kind}{describer.format_key_suffix(version)}: {description}.",
             operations=describer.list_event_indices(operations),
             accused=describer.get_invocation_index(read),
             key=describer.get_key(version),

@@ -402,7 +402,7 @@ class _SessionCheck:
         operations = describer.add_writers_of_observed_values(operations, offending_operation)
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{describer.format_on_key_phrase(version)}: {description}.",
+            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
             operations=describer.list_event_indices(operations),
             accused=describer.get_invocation_index(offending_operation),
             key=describer.get_key(version),

@@ -167,12 +167,12 @@ def _build_stale_read_evidence(
     describer, read = VersionDescriber(versions), int(staleness.read[read_index])
     version = int(versions.registers.observed[read])
     successor = int(versions.over_by[version])
-    witness = describer.find_first_operation_proving_version(successor)
+    witness = describer.find_first_witness_of_version(successor)
     seconds, behind = float(staleness.seconds_least[read_index]), int(staleness.versions_least[read_index])
     return Evidence(
         kind="stale-read",
         summary=(
-            f"Stale read{describer.format_on_key_phrase(version)}: {describer.describe_operation(read)}, "
+            f"Stale read{describer.format_key_suffix(version)}: {describer.describe_operation(read)}, "
             f"at least {seconds:.3f} s and {behind} "
             f"versions after that was overwritten: {describer.describe_operation(witness)}."
         ),

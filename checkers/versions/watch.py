@@ -42,7 +42,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_details_if_only_late
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import (
     build_operation_version_columns,
@@ -54,7 +54,7 @@ from splitbrain.checkers.versions._versions import (
     infer_versions,
 )
 from splitbrain.checkers.versions.servers import find_server_incarnation_per_operation
-from splitbrain.harness.faults.timeline import list_cluster_conditions
+from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
@@ -123,7 +123,7 @@ class Watch:
                 "violations": len(evidence),
                 "wake bound": self.wake,
                 "settle": self.settle,
-                **build_details_if_only_late(evidence, _TIMED_KINDS, NEEDS_QUORUM),
+                **build_lateness_excuse_details(evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
 
@@ -144,12 +144,12 @@ def _convert_watches_to_reads(history: History) -> History:
 
 def _convert_watch_to_read(op: Op) -> Op:
     if op.type != "ok":
-        if not _is_map(op.value, "index", "wait"):
+        if not _is_dict_with_index(op.value, "index", "wait"):
             raise _MalformedWatch(
                 f'event {op.index}: a watch takes {{"index": ..., "wait": ...}}, not {op.value!r}'[:200]
             )
         return msgspec.structs.replace(op, f="read", value=None)
-    if not _is_map(op.value, "index", "value"):
+    if not _is_dict_with_index(op.value, "index", "value"):
         raise _MalformedWatch(
             f'event {op.index}: a watch gives {{"index": ..., "value": ...}}, not {op.value!r}'[:200]
         )
@@ -158,7 +158,7 @@ def _convert_watch_to_read(op: Op) -> Op:
     return msgspec.structs.replace(op, f="read", value=op.value["value"], version=index)
 
 
-def _is_map(value: Any, *names: str) -> bool:
+def _is_dict_with_index(value: Any, *names: str) -> bool:
     return isinstance(value, dict) and value.keys() == set(names) and isinstance(value["index"], int)
 
 
@@ -194,9 +194,7 @@ class _WatchColumns:
         ]
         index = np.array([one["index"] for one in asked], np.int64)
         shown = np.array([-1 if one is None else one["index"] for one in given], np.int64)
-        due, due_by = _find_versions_that_should_wake_watches(
-            versions, row, operations.key[row], index, shown
-        )
+        due, due_by = _find_wake_up_version_per_watch(versions, row, operations.key[row], index, shown)
         return _WatchColumns(
             row,
             operations.invoke[row],
@@ -210,7 +208,7 @@ class _WatchColumns:
         )
 
 
-def _find_versions_that_should_wake_watches(
+def _find_wake_up_version_per_watch(
     versions: VersionHistory,
     row: NDArray[np.int64],
     key: NDArray[np.int32],
@@ -267,7 +265,7 @@ class _WatchCheck:
         self.end_ns = int(history.time[-1])
         self.calm = [
             (one.begin_ns + (int(checker.settle * 1e9) if one.begin_ns else 0), one.end_ns)
-            for one in list_cluster_conditions(history)
+            for one in list_cluster_fault_states(history)
             if one.is_fault_free
         ]
 
@@ -294,7 +292,7 @@ class _WatchCheck:
     def _build_late_wake_up_evidence(self, watch: int, due_ns: int) -> Evidence:
         watches, describer = self.watches, self.describer
         version = int(watches.due_by[watch])
-        witness = describer.find_first_operation_proving_version(version)
+        witness = describer.find_first_witness_of_version(version)
         began, ended, _ = self._get_watch_times(watch)
         late = (ended - max(began, due_ns)) / 1e9
         if watches.outcome[watch] != OK:
@@ -410,7 +408,7 @@ class _WatchCheck:
         describer = self.describer
         return Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}{describer.format_on_key_phrase(version)}: {description}.",
+            summary=f"{kind.capitalize()}{describer.format_key_suffix(version)}: {description}.",
             operations=describer.list_event_indices(operations),
             key=describer.get_key(version),
             details={"kind": kind, "operations": describer.describe_operations(operations)},

@@ -158,7 +158,7 @@ def _run_check(options: argparse.Namespace) -> int:
                     show_compilation_progress("splitbrain check:", sys.stderr),
                     search_path.allow_imports_near_file(history, is_trusted=options.trust),
                 ):
-                    results, advice = _check_input_path(history, options)
+                    results, advice = _run_checkers_on_path(history, options)
             except (
                 BrokenHistory,
                 limits.LimitExceeded,
@@ -298,7 +298,7 @@ def _suggest_model(history: History, model: str) -> str | None:
     )
 
 
-def _check_input_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
+def _run_checkers_on_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
     """Check the run directory, history file or HTML report at `path`.
 
     Return the results, and advice on another `--model` if the chosen model does not suit the history.
@@ -306,13 +306,13 @@ def _check_input_path(path: Path, options: argparse.Namespace) -> tuple[Results,
     from splitbrain.harness.report import embedded_run
 
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
-        return _check_stored_run_or_history_file(path, options)
+        return _check_run_or_history(path, options)
     with tempfile.TemporaryDirectory() as directory:
         embedded_run.unpack_run_files(path, Path(directory))
-        return _check_stored_run_or_history_file(Path(directory), options, untrusted=not options.trust)
+        return _check_run_or_history(Path(directory), options, untrusted=not options.trust)
 
 
-def _check_stored_run_or_history_file(
+def _check_run_or_history(
     path: Path, options: argparse.Namespace, *, untrusted: bool = False
 ) -> tuple[Results, str | None]:
     """Check a stored run or a history file. Return the results, and advice if the model did not fit.

@@ -33,7 +33,7 @@ def _run_hosts_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.worlds.ssh import hosts
 
     try:
-        found = hosts.load(options.hosts, may_query_dns=False)
+        found = hosts.load_hosts_with_notes(options.hosts, may_query_dns=False)
     except SetupError as error:
         sys.stderr.write(f"splitbrain hosts: {error}\n")
         return _BROKEN_INPUT

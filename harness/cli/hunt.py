@@ -21,7 +21,7 @@ from splitbrain.harness.terminal import make_printable
 if TYPE_CHECKING:
     from splitbrain.harness.hunt.space import TrialSpace
     from splitbrain.harness.night.process import WorkerPool
-    from splitbrain.harness.store.night import RecordWriter
+    from splitbrain.harness.store.night import NightRecordWriter
 
 _HUNT_OPTION_PREFIXES = ("--seed=", "--store=", "--budget=")
 """The options that do not describe a trial."""
@@ -38,7 +38,7 @@ def add_hunt_command(commands: Any) -> None:
         "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
         "leave out.",
     )
-    night.add_machine_options(hunt, "as many as the load and the memory allow")
+    night.add_worker_pool_options(hunt, "as many as the load and the memory allow")
     hunt.add_argument("--trials", type=parse_count, metavar="N", help="stop after N trials, or at the budget")
     hunt.add_argument(
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
@@ -78,7 +78,7 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         return _run_hunt_and_print_summary(writer, space, root, machines)
 
 
-def _list_arguments_shared_by_trials(options: argparse.Namespace) -> list[str]:
+def _list_common_trial_arguments(options: argparse.Namespace) -> list[str]:
     return [
         word
         for word in list_non_default_arguments(options, "hunt")
@@ -86,7 +86,7 @@ def _list_arguments_shared_by_trials(options: argparse.Namespace) -> list[str]:
     ]
 
 
-def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
+def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[NightRecordWriter, TrialSpace]:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.space import build_trial_space
     from splitbrain.harness.night import plan
@@ -96,14 +96,14 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter,
     budget = plan.parse_duration(get_option_value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _print_line(f"The hunt uses the simulator: {missing}")
-    space = build_trial_space(_list_arguments_shared_by_trials(options), is_local=options.on is None)
+    space = build_trial_space(_list_common_trial_arguments(options), is_local=options.on is None)
     seed = get_option_value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
     planned = session.create_hunt_record(space, budget, seed, options.trials)
     return record.create_night(root, planned), space
 
 
-def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
+def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[NightRecordWriter, TrialSpace]:
     from splitbrain.harness.hunt.space import build_trial_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
@@ -117,7 +117,7 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
     directory = next(filter(record.is_hunt, record.list_nights(root)), None)
     if directory is None:
         raise plan.PlanError(f"--resume: there is no hunt in {root}")
-    writer = record.RecordWriter(directory)
+    writer = record.NightRecordWriter(directory)
     try:
         stored, hunt, budget = writer.record, writer.record.hunt, get_option_value(options, "budget")
         assert hunt is not None
@@ -127,7 +127,7 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
                 "to extend it"
             )
         if not options.trust:
-            _require_trust_to_resume_hunt(writer)
+            _check_hunt_is_trusted(writer)
         space = build_trial_space(hunt.options, is_local=options.on is None)
         if budget is not None:
             stored.budget_seconds = stored.spent_seconds + plan.parse_duration(budget)
@@ -140,7 +140,7 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
     return writer, space
 
 
-def _require_trust_to_resume_hunt(writer: RecordWriter) -> None:
+def _check_hunt_is_trusted(writer: NightRecordWriter) -> None:
     """Check that the hunt may be resumed without `--trust`.
 
     Raises TrustRequired, WrongOption, UnknownName.
@@ -149,17 +149,17 @@ def _require_trust_to_resume_hunt(writer: RecordWriter) -> None:
 
     assert writer.record.hunt is not None
     unfinished = [entry for entry in writer.record.entries if entry.state not in ("done", "skipped")]
-    night.require_trust_to_resume_entries(
+    night.check_entries_are_trusted(
         writer, [*build_placeholder_trials(writer.record.hunt.options), *unfinished]
     )
 
 
-def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
-    return night.format_resume_hint("hunt", root, lambda: _require_trust_to_resume_hunt(writer))
+def _format_resume_hint(writer: NightRecordWriter, root: Path) -> str:
+    return night.format_resume_hint("hunt", root, lambda: _check_hunt_is_trusted(writer))
 
 
 def _run_hunt_and_print_summary(
-    writer: RecordWriter, space: TrialSpace, root: Path, machines: WorkerPool
+    writer: NightRecordWriter, space: TrialSpace, root: Path, machines: WorkerPool
 ) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted
@@ -178,7 +178,7 @@ def _run_hunt_and_print_summary(
         stopped = str(error), EXIT_CODES["setup failed"]
     summary = summarize(writer.record)
     if stopped is None or summary.conclusive_trial_count:
-        for line in [*session.describe_result(writer.record, root), f"Index: {root / 'index.html'}"]:
+        for line in [*session.format_hunt_summary(writer.record, root), f"Index: {root / 'index.html'}"]:
             _print_line(line)
     if stopped is None and not writer.record.entries:
         _print_line("The budget is too short for one trial: raise --budget.")

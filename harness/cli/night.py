@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.night.process import WorkerPool
     from splitbrain.harness.night.scheduler import Scheduler
     from splitbrain.harness.store import Outcome
-    from splitbrain.harness.store.night import EntryRecord, NightRecord, RecordWriter
+    from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
 
 INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells use the same code for a process that SIGINT has killed."""
@@ -50,7 +50,7 @@ def add_night_command(commands: Any) -> None:
         metavar="PLAN",
         help="a TOML file (default: every workload under every nemesis)",
     )
-    add_machine_options(night)
+    add_worker_pool_options(night)
     night.add_argument("--resume", action="store_true", help="resume the last night, if it was interrupted")
     night.add_argument(
         "--list", action="store_true", help="list the planned runs in order, without running them"
@@ -63,7 +63,7 @@ def add_night_command(commands: Any) -> None:
     )
 
 
-def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "one per core") -> None:
+def add_worker_pool_options(parser: argparse.ArgumentParser, default_jobs: str = "one per core") -> None:
     """Add the options `--on` and `--jobs`, which choose where tests run and how many run at once."""
     parser.add_argument(
         "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
@@ -115,7 +115,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
             writer = record.create_night(root, *_plan_night_and_hunts(options, options.plan))
         try:
             if options.resume and not options.trust:
-                _require_trust_to_resume_night(writer)
+                _check_night_is_trusted(writer)
             scheduler = Scheduler(writer, root, machines)
         except BaseException:
             writer.close()
@@ -179,7 +179,7 @@ def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRec
     return night, nightly.create_hunt_records(made, seed)
 
 
-def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWriter:
+def _open_night_to_resume(root: Path, options: argparse.Namespace) -> NightRecordWriter:
     """Open the store's last night to resume it. Raises PlanError, StoreError."""
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
@@ -192,7 +192,7 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
     folder = next((one for one in record.list_nights(root) if not record.is_hunt(one)), None)
     if folder is None:
         raise plan.PlanError(f"--resume: there is no night in {root}")
-    writer = record.RecordWriter(folder)
+    writer = record.NightRecordWriter(folder)
     night = writer.record
     if night.finished is not None:
         writer.close()
@@ -203,7 +203,7 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
     return writer
 
 
-def require_trust_to_resume_entries(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
+def check_entries_are_trusted(writer: NightRecordWriter, entries: Iterable[EntryRecord]) -> None:
     """Raise TrustRequired if resuming these entries of a stored night requires the `--trust` flag.
 
     For example, the flag is required if an entry has an option such as `--hosts`, or names untrusted code.
@@ -249,20 +249,18 @@ def format_resume_hint(command: str, root: Path, run_trust_checks: Callable[[], 
     return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
 
 
-def _require_trust_to_resume_night(writer: RecordWriter) -> None:
+def _check_night_is_trusted(writer: NightRecordWriter) -> None:
     from splitbrain.harness.hunt import nightly
 
-    require_trust_to_resume_entries(
-        writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)]
-    )
+    check_entries_are_trusted(writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)])
 
 
-def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:
-    return format_resume_hint("night", root, lambda: _require_trust_to_resume_night(writer))
+def _format_night_resume_hint(writer: NightRecordWriter, root: Path) -> str:
+    return format_resume_hint("night", root, lambda: _check_night_is_trusted(writer))
 
 
 def _run_night_and_print_outcomes(
-    scheduler: Scheduler, writer: RecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
+    scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
     from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.store import EXIT_CODES, StoreError

@@ -25,10 +25,10 @@ from splitbrain.harness.history import History
 from splitbrain.harness.hunt import script_extraction
 from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.hunt.script_runs import (
-    ParallelTrials,
+    ParallelTrialRunner,
     ScriptRun,
     can_inject_script_faults,
-    count_default_jobs,
+    compute_default_parallelism,
     repeat_script,
 )
 from splitbrain.harness.index.hunt import format_duration
@@ -59,7 +59,7 @@ _INTERRUPTED = 130
 _SILENCE_SECONDS_MAX = 15.0
 
 
-def find_script_source(path: Path) -> Path | None:
+def find_script_search_input(path: Path) -> Path | None:
     """Resolve the `path` given to `splitbrain shrink` to the input for a fault script search.
 
     Return the run's directory if `path` is a run on real processes, and `path` if it is a scenario file with
@@ -72,7 +72,7 @@ def find_script_source(path: Path) -> Path | None:
     if not (directory / "test.json").exists():
         raise WrongOption(f"{path}: it has no test.json; name the directory of one run, such as store/latest")
     store.formats.check_directory_formats(directory)
-    return None if store.read_test(directory).world == SIMULATED_WORLD else directory
+    return None if store.read_test_record(directory).world == SIMULATED_WORLD else directory
 
 
 def _parse_budget(options: argparse.Namespace, default: float) -> float:
@@ -94,7 +94,7 @@ def _print_lines(text: str) -> None:
     sys.stdout.flush()
 
 
-def _format_command(name: str, options: argparse.Namespace, file: Path, *flags: str) -> list[str]:
+def _build_follow_up_command(name: str, options: argparse.Namespace, file: Path, *flags: str) -> list[str]:
     trusted = ["--trust"] if options.trust else []
     return [*search_path.build_pythonpath_prefix(file), "splitbrain", name, *trusted, *flags, str(file)]
 
@@ -109,21 +109,26 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     """
     budget = _parse_budget(options, BUDGET_SECONDS)
     first = (
-        _build_scripts_from_failed_run(options, source) if source.is_dir() else _read_script(options, source)
+        _build_scripts_from_failed_run(options, source)
+        if source.is_dir()
+        else _load_script_with_variants(options, source)
     )
     out = options.out or (
         source.resolve() / night.SMALL if source.is_dir() else source.with_suffix(".small.json")
     )
     if not out.parent.is_dir():
         raise WrongOption(f"{out}: there is no directory {out.parent}")
-    search, jobs = ScriptSearch(first, can_inject_script_faults), options.jobs or count_default_jobs()
-    progress, code = _SearchProgress(search, out), 0
+    search, jobs = (
+        ScriptSearch(first, can_inject_script_faults),
+        options.jobs or compute_default_parallelism(),
+    )
+    progress, code = _SearchProgressReporter(search, out), 0
     symptom = candidates.get_script(first[0]).symptom
     try:
-        with closing(ParallelTrials(jobs, out.parent)) as runner:
+        with closing(ParallelTrialRunner(jobs, out.parent)) as runner:
             _print_progress(f"Shrinking for up to {format_duration(budget)}, {jobs} at a time: {symptom}")
             _print_progress(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
-            run_search(search, runner, budget, progress.save_best_script_and_print_progress, options.runs)
+            run_search(search, runner, budget, progress.on_trials_finished, options.runs)
     except TrialsCannotRun as error:
         print_error(make_printable(f"splitbrain shrink: {error}"))
         return store.EXIT_CODES["setup failed"]
@@ -138,14 +143,14 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     _print_lines(format_script(search.best.scenario_with_trial_counts))
     _save_script(search.best.scenario_with_trial_counts, out)
     _print_lines(f"script: {out}\ntest: {_get_generated_test_path(out)}")
-    _print_lines(f"for its report: {shlex.join(_format_command('replay', options, out))}")
+    _print_lines(f"for its report: {shlex.join(_build_follow_up_command('replay', options, out))}")
     if code or not search.is_best_script_reliable():
         why = "stopped by Ctrl-C" if code else "a replay may miss the failure"
-        _print_lines(f"{why}; to go on: {shlex.join(_format_command('shrink', options, out))}")
+        _print_lines(f"{why}; to go on: {shlex.join(_build_follow_up_command('shrink', options, out))}")
     return code
 
 
-def _read_script(options: argparse.Namespace, path: Path) -> list[Scenario]:
+def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[Scenario]:
     """Read the fault script in `path`, and return the scripts to try first: that script and its variants."""
     script = scenario.read(path)
     if not options.trust:
@@ -154,12 +159,12 @@ def _read_script(options: argparse.Namespace, path: Path) -> list[Scenario]:
     _choose_symptom(options.symptom, [recorded.symptom], path)
     script = msgspec.structs.replace(script, script=FaultScript(recorded.symptom, recorded.steps))
     _require_dependencies(script)
-    return [script, *chain.from_iterable(candidates.list_variants(script).values())]
+    return [script, *chain.from_iterable(candidates.list_script_variants(script).values())]
 
 
 def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path) -> list[Scenario]:
     """Read the failed run in `directory`, and return the scripts to try first, built from its faults."""
-    record, results = store.read_test(directory), store.read_results(directory)
+    record, results = store.read_test_record(directory), store.read_results(directory)
     symptoms = script_extraction.list_symptoms(results)
     if not symptoms:
         raise WrongOption(f"{directory}: the run is {results.outcome}, so there is nothing to shrink")
@@ -181,7 +186,7 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
     )
     history = History.read(paths.require_safe_path(directory / "history.jsonl"))
     try:
-        recorded = script_extraction.extract_steps(history, record.moment)
+        recorded = script_extraction.extract_fault_script_steps(history, record.moment)
     except (TypeError, ValueError, KeyError, AttributeError) as error:
         raise BrokenScenario(
             f"{directory / 'history.jsonl'}: a fault has an unknown form ({error})"
@@ -191,8 +196,8 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
     if not options.trust:
         scenario.check_trust(whole, directory / "test.json")
     _require_dependencies(whole)
-    return candidates.list_first_candidates(
-        base, recorded, script_extraction.find_first_anomaly(history, results, symptom)
+    return candidates.list_initial_candidate_scripts(
+        base, recorded, script_extraction.find_first_anomaly_window(history, results, symptom)
     )
 
 
@@ -218,7 +223,7 @@ def _print_progress(line: str) -> None:
     print_error(make_printable(line))
 
 
-class _SearchProgress:
+class _SearchProgressReporter:
     """A progress reporter for the search for a fault script.
 
     It prints a line and saves the best script whenever that script or its trial counts change, and also after
@@ -231,7 +236,7 @@ class _SearchProgress:
         self._began = self._printed = time.monotonic()
         self._saved: Scenario | None = None
 
-    def save_best_script_and_print_progress(self, ended: Sequence[TrialResult]) -> None:
+    def on_trials_finished(self, ended: Sequence[TrialResult]) -> None:
         best = None if self._search.best is None else self._search.best.scenario_with_trial_counts
         if best == self._saved and time.monotonic() - self._printed < _SILENCE_SECONDS_MAX:
             return
@@ -257,7 +262,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
         raise WrongOption(f"--world={world}: a fault script is for real processes")
     script, budget = msgspec.structs.replace(script, world=world), _parse_budget(options, REPLAY_SECONDS)
     _require_dependencies(script)
-    command = _format_command("replay", options, options.scenario.resolve(), f"--world={world}")
+    command = _build_follow_up_command("replay", options, options.scenario.resolve(), f"--world={world}")
     _print_lines(format_script(script))
     runs: list[ScriptRun] = []
     began = time.monotonic()

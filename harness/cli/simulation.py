@@ -130,12 +130,12 @@ def add_simulation_commands(commands: Any) -> None:
         help="keep single client operations instead of the workload, for a failure that needs no race",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_StoreAndMarkAsGivenAction)
+    add_options(of_seed.add_argument, "shrink", store=_TrackExplicitOptionAction)
     add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
-class _StoreAndMarkAsGivenAction(argparse.Action):
+class _TrackExplicitOptionAction(argparse.Action):
     """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
 
     This distinguishes an option that the user set to its default value from one that the user left out.
@@ -339,7 +339,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
         is_seed = options.scenario.isdecimal()
         if not is_seed and (given := [*options.given, *list_non_default_arguments(options, "shrink")]):
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
-        source = None if is_seed or options.operations else scripts.find_script_source(path)
+        source = None if is_seed or options.operations else scripts.find_script_search_input(path)
         if source is None:
             for name in ("budget", "jobs", "symptom"):
                 if getattr(options, name) is not None:

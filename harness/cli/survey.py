@@ -181,18 +181,18 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
 
 
 def _summarize_run(row: SurveyRow, directory: Path, results: Results) -> SurveyRun:
-    from splitbrain.harness.store import read_test
+    from splitbrain.harness.store import read_test_record
 
     return SurveyRun(
         folder="/".join(directory.parts[-2:]),
-        version=read_test(directory).versions.get(row.system, "").partition(" ")[0],
+        version=read_test_record(directory).versions.get(row.system, "").partition(" ")[0],
         outcome=results.outcome,
         matches=row.known.matches(results),
-        findings=list(_list_problem_and_verdict_summaries(results)),
+        findings=list(_iter_result_summaries(results)),
     )
 
 
-def _list_problem_and_verdict_summaries(results: Results) -> Iterator[str]:
+def _iter_result_summaries(results: Results) -> Iterator[str]:
     yield from (problem.message for problem in results.problems)
     for verdict in results.verdicts:
         if verdict.valid == "valid" and verdict.checker in ("stats", "performance", "availability"):

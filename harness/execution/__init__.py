@@ -20,15 +20,15 @@ from splitbrain.harness.assembly import (
     build_test,
     copy_adapter_and_workload_sources,
 )
-from splitbrain.harness.execution.inspection import keep_cluster_running_for_inspection
+from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import (
     check_history_and_decide_outcome,
     decide_outcome,
-    downgrade_verdict_if_explained_by_problems,
-    needs_normal_speed,
+    downgrade_unreliable_verdict,
+    needs_rerun_at_normal_speed,
     write_results_and_report,
 )
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
@@ -93,7 +93,7 @@ def execute_run(
     with store.hold_run_lock(directory):
         began(directory)
         record = add_metadata_to_record(record, test, world)
-        store.write_test(directory, record)
+        store.write_test_record(directory, record)
         copy_adapter_and_workload_sources(directory, test)
         with nullcontext() if is_trial else closing(CheckerWarmUpProcess([record.workload, *soon])):
             problems, phases = _run_with_progress(
@@ -120,7 +120,7 @@ def execute_run(
                 pass  # the store is full, which the results say already
     if not is_trial:
         index.update_or_print_error(directory.parents[1], terminal)
-    if not needs_normal_speed(results):
+    if not needs_rerun_at_normal_speed(results):
         return directory, results
     if any(problem.kind in ("interrupted", "store") for problem in results.problems):
         return directory, results
@@ -160,9 +160,7 @@ def _check_trial_history(
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
     crowded = ProblemRecord(kind="crowded", message=CROWDED)
-    verdicts = [
-        downgrade_verdict_if_explained_by_problems(verdict, [crowded]) for verdict in results.verdicts
-    ]
+    verdicts = [downgrade_unreliable_verdict(verdict, [crowded]) for verdict in results.verdicts]
     if results.outcome == "no liveness" or verdicts != results.verdicts:
         results.verdicts, results.problems = verdicts, [*results.problems, crowded]
         results.outcome, results.summary = decide_outcome(
@@ -192,7 +190,7 @@ def _run_with_progress(
 
     async def pause_at_violation(broken: str, cluster: Cluster) -> None:
         if stop_on_violation:
-            await keep_cluster_running_for_inspection(broken, cluster, progress.print_line, terminal=0)
+            await pause_for_cluster_inspection(broken, cluster, progress.print_line, terminal=0)
 
     try:
         with progress.show_status_line():

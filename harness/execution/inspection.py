@@ -9,7 +9,7 @@ from collections.abc import Callable
 from splitbrain.harness.worlds import Cluster, ClusterWithShell
 
 
-async def keep_cluster_running_for_inspection(
+async def pause_for_cluster_inspection(
     broken: str, cluster: Cluster, print_line: Callable[[str], None], terminal: int
 ) -> None:
     """Keep the cluster running after a violation until the user presses Enter, so that it can be inspected.

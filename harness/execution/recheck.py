@@ -25,7 +25,7 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
 
     Raises StoreError, `trust.TrustRequired`, `registry.UnknownName` or `nemesis.NemesisError`.
     """
-    record = store.read_test(directory)
+    record = store.read_test_record(directory)
     if own_code_only and not untrusted:
         untrusted = not _should_import_user_code(directory / "test.json", record)
     if record.judging is None:
@@ -88,7 +88,9 @@ def _upgrade_legacy_test_record(record: TestRecord, results: Results | None, unt
         if record.said is None:
             raise
         test = assembly.build_test(record, from_record=True)
-    said = record.said or assembly.collect_declared_properties(test, registry.create_world(record.world))
+    said = record.said or assembly.collect_adapter_and_world_properties(
+        test, registry.create_world(record.world)
+    )
     judging = assembly.collect_verdict_settings(test)
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}

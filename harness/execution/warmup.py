@@ -100,7 +100,7 @@ def _main(workloads: Sequence[str]) -> None:
     if sys.platform == "linux":
         from splitbrain.harness.worlds import linux
 
-        linux.resume_when_parent_exits()  # a stopped process would not see its input close
+        linux.send_sigcont_on_parent_exit()  # a stopped process would not see its input close
     if hasattr(os, "SCHED_IDLE"):
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     elif hasattr(os, "nice"):
@@ -164,7 +164,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
     test = build_test(record)
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        store.write_test(directory, record)
+        store.write_test_record(directory, record)
         problems = run_synchronously(test, registry.create_world(record.world), directory, PhaseRecorder())
         history = History.read(directory / "history.jsonl", keep=True)
         check_and_write_results(directory, history, build_checkers(test), problems)

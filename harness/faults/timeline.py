@@ -5,11 +5,11 @@ Rules
 -----
 1. A fault begins, and ends, somewhere between the two events of its operation. So the cluster's condition is
    known from one nemesis operation's completion to the next one's invocation. The time during an operation
-   belongs to no `ClusterCondition`.
+   belongs to no `ClusterFaultState`.
 2. The record of a fault's kind (`harness.faults.kinds`) says what its values mean. The package `nemesis`
    documents their form. Any completion may also name the nodes that the operation `restarted`.
 3. While a fault lasts whose victims are not known, no node is known to run or to reach another
-   (`ClusterCondition.vague`).
+   (`ClusterFaultState.vague`).
 4. Nothing is known after an operation that did not complete, or whose value has another form, as in a
    foreign history.
 5. A fault lasts no longer than its effect: any operation that starts a node ends that node's kill.
@@ -68,7 +68,7 @@ def get_effect_time_ns(begun: Op, completed: Op) -> int:
     return begun.time + round(waited * 1e9) if isinstance(waited, int | float) else completed.time
 
 
-def is_fault(f: str) -> bool:
+def is_fault_operation(f: str) -> bool:
     """Return whether the operation name `f` starts or stops a fault, as "start-kill" and "stop-kill" do."""
     return f.startswith(("start-", "stop-"))
 
@@ -81,7 +81,7 @@ def is_fault_start(f: str) -> bool:
 def parse_fault_name(f: str) -> str:
     """Return the fault's name in an operation name: "kill" for "start-kill" or "stop-kill". Other names are
     returned unchanged."""
-    return f.partition("-")[2] if is_fault(f) else f
+    return f.partition("-")[2] if is_fault_operation(f) else f
 
 
 def _read_node_names(value: Any, field: str) -> frozenset[str] | None:
@@ -105,7 +105,7 @@ def parse_links(value: Any, field: str) -> frozenset[Link] | None:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterCondition:
+class ClusterFaultState:
     """The state of the cluster during one interval of a run: which links are cut, and which nodes are dead or
     paused."""
 
@@ -177,15 +177,15 @@ class Fault:
         return _read_node_names(self.value, "nodes") or frozenset()
 
 
-def list_cluster_conditions(history: History) -> list[ClusterCondition]:
+def list_cluster_fault_states(history: History) -> list[ClusterFaultState]:
     """Return the successive states of the cluster: which links were cut, and which nodes were dead or paused.
 
     There is a gap between two states while a fault is starting or stopping, because the state is unknown
     then.
     """
     end_ns = int(history.time[-1]) if len(history) else 0
-    found: list[ClusterCondition] = []
-    current = ClusterCondition(0, end_ns)
+    found: list[ClusterFaultState] = []
+    current = ClusterFaultState(0, end_ns)
     for begun, _, after in _iter_fault_operations_with_state(history):
         found.append(replace(current, end_ns=begun.time))
         if after is None:
@@ -196,16 +196,16 @@ def list_cluster_conditions(history: History) -> list[ClusterCondition]:
 
 def _iter_fault_operations_with_state(
     history: History,
-) -> Iterator[tuple[Op, Op | None, ClusterCondition | None]]:
+) -> Iterator[tuple[Op, Op | None, ClusterFaultState | None]]:
     """Yield (invocation, completion, cluster state afterwards) for each start and stop of a fault.
 
     The state is None if it is unknown.
     """
-    current: ClusterCondition | None = ClusterCondition(0, 0)
+    current: ClusterFaultState | None = ClusterFaultState(0, 0)
     for begun, completed in history.nemesis:
-        if is_fault(begun.f):
+        if is_fault_operation(begun.f):
             current = (
-                None if current is None or completed is None else compute_next_condition(current, completed)
+                None if current is None or completed is None else compute_next_fault_state(current, completed)
             )
             yield begun, completed, current
 
@@ -338,15 +338,15 @@ def find_kills_that_forced_elections(history: History) -> Iterator[Fault]:
 
 def list_effective_faults(history: History) -> list[Fault]:
     """Return the injected faults, without those that affected nothing or were too short to matter."""
-    known = list_cluster_conditions(history)
+    known = list_cluster_fault_states(history)
     return [
         fault
         for fault in list_injected_faults(history)
-        if has_fault_taken_effect(fault.value) and _has_lasted_long_enough_to_matter(fault, known)
+        if has_fault_taken_effect(fault.value) and _is_fault_long_enough(fault, known)
     ]
 
 
-def _has_lasted_long_enough_to_matter(fault: Fault, conditions: Iterable[ClusterCondition]) -> bool:
+def _is_fault_long_enough(fault: Fault, conditions: Iterable[ClusterFaultState]) -> bool:
     effects, length = fault.kind_definition, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
@@ -386,7 +386,7 @@ def _copy_fault_with_end_time(fault: Fault, begun: Op, stop_completion: Op | Non
     return replace(fault, end_ns=begun.time, value=value)
 
 
-def _is_fault_still_active(fault: Fault, condition: ClusterCondition) -> bool:
+def _is_fault_still_active(fault: Fault, condition: ClusterFaultState) -> bool:
     """Return whether the fault is still in effect when the cluster is in the state `condition`.
 
     A kill or pause is over once none of its nodes is dead or paused, respectively. For other faults the
@@ -412,7 +412,7 @@ def _list_leader_changes_during_fault(
     return tuple(declared)
 
 
-def compute_next_condition(current: ClusterCondition, completed: Op) -> ClusterCondition | None:
+def compute_next_fault_state(current: ClusterFaultState, completed: Op) -> ClusterFaultState | None:
     """Return the state of the cluster after a fault was started or stopped, given the state `current` before.
 
     `completed` is that operation's completion. Return None if the new state cannot be derived from it.
@@ -438,7 +438,7 @@ def compute_next_condition(current: ClusterCondition, completed: Op) -> ClusterC
         dead, paused = frozenset() if kind.stop_starts == "all" else dead - nodes, paused - nodes
     elif starts and isinstance(leader := value.get("leader"), str):  # it is killed to cause an election
         paused -= {leader}
-    return ClusterCondition(completed.time, current.end_ns, cut, dead, paused, vague)
+    return ClusterFaultState(completed.time, current.end_ns, cut, dead, paused, vague)
 
 
 def find_last_heal_time_ns(history: History) -> int | None:
@@ -446,8 +446,8 @@ def find_last_heal_time_ns(history: History) -> int | None:
 
     Return None if a fault is still active at the end of the history, or if that is unknown.
     """
-    known = list_cluster_conditions(history)
-    faults = [pair for pair in history.nemesis if is_fault(pair[0].f)]
+    known = list_cluster_fault_states(history)
+    faults = [pair for pair in history.nemesis if is_fault_operation(pair[0].f)]
     if len(known) != len(faults) + 1 or not known[-1].is_fault_free:
         return None
     heal = known[-1].begin_ns
@@ -465,7 +465,7 @@ def find_first_non_link_fault(history: History) -> Op | None:
     Return None if there is no such operation.
     """
     for begun, completed in history.nemesis:
-        if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_fault_start(begun.f)):
+        if begun.f in OBSERVATIONS or (is_fault_operation(begun.f) and not is_fault_start(begun.f)):
             continue
         restarted = completed is not None and _read_node_names(completed.value, "restarted")
         if restarted or not get_fault_kind(parse_fault_name(begun.f)).affects_only_links:
@@ -487,7 +487,7 @@ class NodeRestartTimeline:
             if begun.f in OBSERVATIONS:
                 continue
             end, value = (last, None) if completed is None else (completed.index, completed.value)
-            if not is_fault(begun.f):  # Jepsen's `kill`, `start` and others
+            if not is_fault_operation(begun.f):  # Jepsen's `kill`, `start` and others
                 self._unseen.append((begun.index, end))
                 continue
             starts = is_fault_start(begun.f)

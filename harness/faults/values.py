@@ -25,11 +25,11 @@ class _PartitionValue(msgspec.Struct):
     cut: list[tuple[str, str]]
 
 
-class _NodeListValue(msgspec.Struct):
+class _NodeFaultValue(msgspec.Struct):
     nodes: list[str]
 
 
-class _CrashPointValue(_NodeListValue):
+class _CrashPointValue(_NodeFaultValue):
     step: CrashStep
     record: str
     boot: Seconds
@@ -39,7 +39,7 @@ class _CrashPointValue(_NodeListValue):
     absence: Seconds | None = None
 
 
-class SyscallValue(_NodeListValue):
+class SyscallFaultValue(_NodeFaultValue):
     """The parameters of a fault that is injected at a system call, as a nemesis operation's value.
 
     The fields from `call` to `hold` mean the same as in `worlds.file_calls.SyscallFault`.
@@ -76,15 +76,15 @@ class _ClockSkewValue(msgspec.Struct):
     clocks: dict[str, dict[str, float]]
 
 
-class _DiskFaultValue(_NodeListValue):
+class _DiskFaultValue(_NodeFaultValue):
     condition: DiskCondition | Literal["rotten", "misdirected"]
 
 
-class _MembershipChangeValue(_NodeListValue):
+class _MembershipChangeValue(_NodeFaultValue):
     change: Literal["replace", "restart", "hand-over", "rename", "move", "clone"]
 
 
-class _MaintenanceValue(_NodeListValue):
+class _MaintenanceValue(_NodeFaultValue):
     condition: str
 
 
@@ -94,14 +94,14 @@ _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
     kinds.CLOCK.start_operation_name: _ClockSkewValue,
     kinds.DISK.start_operation_name: _DiskFaultValue,
     kinds.CRASH_POINT.start_operation_name: _CrashPointValue,
-    kinds.SYSCALL.start_operation_name: SyscallValue,
-    kinds.SYSCALL_ERROR.start_operation_name: SyscallValue,
+    kinds.SYSCALL.start_operation_name: SyscallFaultValue,
+    kinds.SYSCALL_ERROR.start_operation_name: SyscallFaultValue,
     kinds.MEMBERSHIP.start_operation_name: _MembershipChangeValue,
     kinds.MAINTENANCE.start_operation_name: _MaintenanceValue,
 }
 
 _EXPLICIT_VALUES = {
-    kind.start_operation_name: _WITH_DETAILS.get(kind.start_operation_name, _NodeListValue)
+    kind.start_operation_name: _WITH_DETAILS.get(kind.start_operation_name, _NodeFaultValue)
     for kind in kinds.KINDS.values()
 }
 """The required fields of each start's explicit value. Others, such as `target` and `note`, are only
@@ -132,9 +132,9 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
         return str(error)
     match order:
         case _PartitionValue():
-            return _find_unknown_link(order.cut, nodes)
+            return _describe_unknown_link(order.cut, nodes)
         case _NetworkFaultValue():
-            if not isinstance(order.links, str) and (why := _find_unknown_link(order.links, nodes)):
+            if not isinstance(order.links, str) and (why := _describe_unknown_link(order.links, nodes)):
                 return why
             try:
                 parse_link_shape(value)
@@ -142,24 +142,24 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
                 return str(error)
             return None
         case _ClockSkewValue():
-            return _find_unknown_node(order.clocks, nodes) or _find_constructor_error(
+            return _describe_unknown_node(order.clocks, nodes) or _find_constructor_error(
                 Skew, order.clocks.values()
             )
         case _CrashPointValue() if order.leader is not None and order.absence is None:
             return "a leader that is killed needs its `absence`, in seconds"
         case _CrashPointValue() if order.leader is not None:
-            return _find_unknown_node([*order.nodes, order.leader], nodes)
-        case SyscallValue() if (order.action in ERROR_ACTIONS) != (
+            return _describe_unknown_node([*order.nodes, order.leader], nodes)
+        case SyscallFaultValue() if (order.action in ERROR_ACTIONS) != (
             f == kinds.SYSCALL_ERROR.start_operation_name
         ):
             right = kinds.SYSCALL_ERROR if order.action in ERROR_ACTIONS else kinds.SYSCALL
             return f"the action {order.action} belongs to {right.start_operation_name}"
-        case SyscallValue() if order.file.startswith("/"):
+        case SyscallFaultValue() if order.file.startswith("/"):
             return f"the file {order.file!r} must be relative to the node's data directory"
-        case SyscallValue() if order.action.startswith("hold") and not order.hold:
+        case SyscallFaultValue() if order.action.startswith("hold") and not order.hold:
             return f"the action {order.action} needs its `hold`, in seconds"
-        case _NodeListValue():
-            return _find_unknown_node(order.nodes, nodes)
+        case _NodeFaultValue():
+            return _describe_unknown_node(order.nodes, nodes)
     raise AssertionError(order)
 
 
@@ -194,14 +194,14 @@ def find_required_capabilities(value: Mapping[str, Any]) -> frozenset[str]:
     return parse_link_shape(value).list_required_capabilities() | resets
 
 
-def _find_unknown_link(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:
+def _describe_unknown_link(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:
     for sender, receiver in links:
         if sender == receiver or sender not in nodes or receiver not in nodes:
             return f"there is no link from {sender} to {receiver}"
     return None
 
 
-def _find_unknown_node(named: Iterable[str], nodes: Collection[str]) -> str | None:
+def _describe_unknown_node(named: Iterable[str], nodes: Collection[str]) -> str | None:
     for node in named:
         if node not in nodes:
             return f"there is no node {node}"

@@ -15,7 +15,7 @@ from splitbrain.harness.history.table import EventTable
 _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
 
 
-def check_index_fields_match_line_order(table: EventTable, indices: list[Any]) -> None:
+def check_event_index_order(table: EventTable, indices: list[Any]) -> None:
     """Raise BrokenHistory if the events' `index` fields contradict the order of the file's lines.
 
     The contradiction is ignored if the events have timestamps, because those then determine the order.

@@ -24,14 +24,14 @@ NOTHING = int(np.iinfo(np.int64).min)
 OTHER."""
 
 NEMESIS_CODE, OTHER_PROCESS_CODE = -1, -2
-"""The codes in `Columns.process` for the nemesis, and for a process that is neither a client nor the
+"""The codes in `EventColumns.process` for the nemesis, and for a process that is neither a client nor the
 nemesis."""
 
 _Value = TypeVar("_Value")
 
 
 @dataclass(frozen=True, slots=True)
-class Columns:
+class EventColumns:
     """A history's events in columnar form: one numpy array for each field except `value`."""
 
     time: NDArray[np.int64]
@@ -65,8 +65,8 @@ class Values:
         return len(self.kind)
 
 
-def build_columns(ops: Sequence[Op]) -> Columns:
-    """Convert a list of events to `Columns`, which has one numpy array per field."""
+def build_columns(ops: Sequence[Op]) -> EventColumns:
+    """Convert a list of events to `EventColumns`, which has one numpy array per field."""
     count = len(ops)
     fs: AutoNumberingDict[str] = AutoNumberingDict()
     keys: AutoNumberingDict[int | str | None] = AutoNumberingDict()
@@ -75,7 +75,7 @@ def build_columns(ops: Sequence[Op]) -> Columns:
     def iter_field_values(field: str) -> Iterable[Any]:
         return map(attrgetter(field), ops)
 
-    return Columns(
+    return EventColumns(
         time=np.fromiter(iter_field_values("time"), np.int64, count),
         type=np.fromiter(map(TYPE_CODES.__getitem__, iter_field_values("type")), np.int8, count),
         process=np.fromiter(map(encode_process, iter_field_values("process")), np.int64, count),

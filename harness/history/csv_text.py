@@ -15,7 +15,7 @@ import msgspec
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text, python_text
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
-from splitbrain.harness.history.roles import is_header
+from splitbrain.harness.history.roles import is_history_header
 
 SEPARATORS = ",;\t|"
 
@@ -29,7 +29,7 @@ def detect_separator(line: str, options: ReadOptions) -> str | None:
     if len(line) > 1 << 16:
         return None
     for separator in sorted(SEPARATORS, key=line.count, reverse=True):
-        if is_header([cell.strip(" \"'\r#") for cell in line.split(separator)], options):
+        if is_history_header([cell.strip(" \"'\r#") for cell in line.split(separator)], options):
             return separator
     return None
 
@@ -117,7 +117,7 @@ def parse_cell(cell: str, error_location: str) -> Any:
 def _parse_collection(text: str, error_location: str) -> Any:
     data = text.encode()
     try:
-        json_text.check_limits(Path(), data)
+        json_text.check_json_limits(Path(), data)
     except limits.LimitExceeded as error:
         raise limits.LimitExceeded(error_location, error.limit) from None
     for candidate in (data, python_text.to_json(text)):

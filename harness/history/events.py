@@ -30,7 +30,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
-from splitbrain.harness.history.chronology import check_index_fields_match_line_order, sort_events_by_time
+from splitbrain.harness.history.chronology import check_event_index_order, sort_events_by_time
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import (
@@ -42,8 +42,8 @@ from splitbrain.harness.history.records import (
 from splitbrain.harness.history.roles import (
     EVENT,
     FieldRoles,
-    format_warning_for_ok_records_with_errors,
-    is_record,
+    format_ok_with_error_warning,
+    is_history_record,
     normalize_keyword,
     suggest_type_option,
 )
@@ -54,7 +54,7 @@ from splitbrain.harness.history.table import (
     is_kv_workload,
     normalize_function_names,
     parse_timestamps,
-    read_parsed_column,
+    read_and_parse_column,
     read_string_column,
 )
 
@@ -95,7 +95,7 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
-    _reclassify_ok_events_returning_false(table, invocation)
+    _reclassify_refused_operations(table, invocation)
     _renumber_crashed_processes(table)
     return History(
         _build_ops(table),
@@ -121,9 +121,9 @@ def _check_records_are_maps(records: ParsedRecords, options: ReadOptions) -> Non
         )
         raise records.make_error_at(at, f"an event is a map of fields, not {what}")
     for edge, neighbour in ((0, 1), (-1, -2)):
-        if len(maps) > 2 and not records.untyped and is_record(maps[neighbour], options):
+        if len(maps) > 2 and not records.untyped and is_history_record(maps[neighbour], options):
             shared = maps[edge].keys() & maps[neighbour].keys()
-            if maps[edge] and len(shared) < 2 and not is_record(maps[edge], options):
+            if maps[edge] and len(shared) < 2 and not is_history_record(maps[edge], options):
                 line, names = records.lines.pop(edge), format_field_list(maps.pop(edge))
                 records.notes.append(f"{records.path}:{line}: not an event, and skipped: a map of {names}")
 
@@ -141,14 +141,14 @@ def _build_table(fields: FieldRoles) -> EventTable:
         line=records.lines,
         source=list(range(len(type_))),
         type=type_,
-        process=read_parsed_column(fields, "process"),
+        process=read_and_parse_column(fields, "process"),
         f=f,
-        key=read_parsed_column(fields, "key"),
-        value=(read_string_column if is_text else read_parsed_column)(fields, "value"),
+        key=read_and_parse_column(fields, "key"),
+        value=(read_string_column if is_text else read_and_parse_column)(fields, "value"),
         time=parse_timestamps(fields, "time", fields.read_column("time"), warnings),
-        error=read_parsed_column(fields, "error"),
-        node=read_parsed_column(fields, "node"),
-        version=read_parsed_column(fields, "version"),
+        error=read_and_parse_column(fields, "error"),
+        node=read_and_parse_column(fields, "node"),
+        version=read_and_parse_column(fields, "version"),
         warnings=warnings,
     )
     if is_text:
@@ -170,9 +170,9 @@ def _build_table(fields: FieldRoles) -> EventTable:
                 table.type[at] = "info"
         doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
         if doubtful:
-            warnings.append(format_warning_for_ok_records_with_errors(records, doubtful))
+            warnings.append(format_ok_with_error_warning(records, doubtful))
     if fields.has_role("index"):
-        check_index_fields_match_line_order(table, read_parsed_column(fields, "index"))
+        check_event_index_order(table, read_and_parse_column(fields, "index"))
     return table
 
 
@@ -482,7 +482,7 @@ def _is_result_without_key(table: EventTable, completion: int, invocation: int) 
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
-def _reclassify_ok_events_returning_false(table: EventTable, invocation_positions: list[int]) -> None:
+def _reclassify_refused_operations(table: EventTable, invocation_positions: list[int]) -> None:
     """Change the type of `ok` events whose result `false` suggests a refusal, in place.
 
     A cas or an acquire becomes `fail`. A function in AMBIGUOUS_IF_FALSE, such as a write or a release,

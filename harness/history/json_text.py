@@ -49,7 +49,7 @@ class _JsonStructureIndex:
         return lines, np.diff(np.searchsorted(colons, starts), append=len(colons))
 
 
-def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
+def check_json_limits(path: Path, data: bytes, first_line: int = 1) -> None:
     """Raise LimitExceeded if JSON text is nested too deeply or has too long a number."""
     if len(data) > limits.NUMBER.default or data.count(b"[") + data.count(b"{") > limits.NESTING.default:
         _build_structure_index(path, data, first_line)

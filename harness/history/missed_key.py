@@ -46,7 +46,7 @@ def refuse_unrecognised_key_field(fields: FieldRoles, table: EventTable) -> None
     def get_field_values(name: Any, events: Sequence[int]) -> list[Any]:
         return [fields.records.maps[table.source[at]].get(name) for at in events]
 
-    def is_field_determined_by_column(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
+    def is_field_dependent_on_column(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
         causes, effects = [column[at] for at in events], list(map(str, get_field_values(name, events)))
         return len(set(zip(causes, effects, strict=True))) == len(set(causes)) and len(set(effects)) > 1
 
@@ -58,8 +58,8 @@ def refuse_unrecognised_key_field(fields: FieldRoles, table: EventTable) -> None
             continue
         if name in objects or not (
             len(distinct) > len(begun) * 3 / 4
-            or is_field_determined_by_column(name, table.process, begun)
-            or is_field_determined_by_column(name, table.f, begun)
-            or is_field_determined_by_column(name, table.type, ended)
+            or is_field_dependent_on_column(name, table.process, begun)
+            or is_field_dependent_on_column(name, table.f, begun)
+            or is_field_dependent_on_column(name, table.type, ended)
         ):
             raise fields.build_ambiguous_field_error(table.source[begun[0]], name, "key")

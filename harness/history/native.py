@@ -45,9 +45,9 @@ def read_run(path: Path, keep: bool) -> History | None:
     general reader, which interprets such results.
     """
     history = History.read(
-        path, keep=keep, load=files.read_decompressed, inspect=partial(json_text.check_limits, path)
+        path, keep=keep, load=files.read_decompressed, inspect=partial(json_text.check_json_limits, path)
     )
-    return None if _has_ok_event_returning_false(history) else history
+    return None if _has_refusal_marked_ok(history) else history
 
 
 def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
@@ -58,7 +58,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
     """
 
     def check_limits_and_field_names(lines: bytes, first: int) -> None:
-        json_text.check_limits(path, lines, first)
+        json_text.check_json_limits(path, lines, first)
         try:
             names = [name for name, _ in json.loads(lines, object_pairs_hook=list)]
         except (ValueError, TypeError, RecursionError):  # also if it is given all lines
@@ -84,11 +84,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
 def _is_already_normalized(history: History, options: ReadOptions) -> bool:
     operations = history.operations
     functions = [history.fs[f] for f in np.flatnonzero(np.bincount(operations.f)).tolist()]
-    if (
-        history.time[0] < 0
-        or find_function_synonyms(functions, options)
-        or _has_ok_event_returning_false(history)
-    ):
+    if history.time[0] < 0 or find_function_synonyms(functions, options) or _has_refusal_marked_ok(history):
         return False
     if any(normalize_function_name(f, options) != f for f in history.fs):
         return False
@@ -103,7 +99,7 @@ def _is_already_normalized(history: History, options: ReadOptions) -> bool:
     return all(normalize_transaction(value) == value for value in sample)
 
 
-def _has_ok_event_returning_false(history: History) -> bool:
+def _has_refusal_marked_ok(history: History) -> bool:
     """Return whether a write, cas or lock operation is `ok` but returned `false`, so it may have had no
     effect."""
     operations = history.operations

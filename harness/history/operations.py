@@ -22,7 +22,7 @@ from splitbrain.harness.history.records import ParsedRecords, ReadOptions, forma
 from splitbrain.harness.history.roles import (
     OPERATION,
     FieldRoles,
-    format_warning_for_ok_records_with_errors,
+    format_ok_with_error_warning,
     normalize_keyword,
     normalize_name,
     suggest_type_option,
@@ -33,7 +33,7 @@ from splitbrain.harness.history.table import (
     is_kv_workload,
     normalize_function_names,
     parse_timestamps,
-    read_parsed_column,
+    read_and_parse_column,
     read_string_column,
 )
 
@@ -180,7 +180,7 @@ def build_event_table(fields: FieldRoles) -> EventTable:
     f = _translate_function_codes_to_names(fields, f, warnings)
     error = [
         None if normalize_keyword(one) in _NO_ERROR[1:] or not one else one
-        for one in read_parsed_column(fields, "error")
+        for one in read_and_parse_column(fields, "error")
     ]
     outcome = _determine_outcomes(fields, f, end, error, warnings)
     arguments, results = _extract_arguments_and_results(fields, f)
@@ -193,12 +193,12 @@ def build_event_table(fields: FieldRoles) -> EventTable:
         type=["info" if one == NEMESIS else "invoke" for one in process] + outcome,
         process=process * 2,
         f=f * 2,
-        key=read_parsed_column(fields, "key") * 2,
+        key=read_and_parse_column(fields, "key") * 2,
         value=arguments + results,
         time=start + end,
         error=[None] * count + error,
-        node=read_parsed_column(fields, "node") * 2,
-        version=[None] * count + read_parsed_column(fields, "version"),
+        node=read_and_parse_column(fields, "node") * 2,
+        version=[None] * count + read_and_parse_column(fields, "version"),
         warnings=warnings,
         by_time=True,
     )
@@ -232,7 +232,7 @@ def _translate_function_codes_to_names(fields: FieldRoles, f: list[Any], warning
     numbers = {one for one in set(f) if one is not None and (one.isdecimal() or one in ("true", "false"))}
     if not numbers:
         return f
-    present = {name for role in ("key", "value", "new") for name in fields.list_names_with_role(role)}
+    present = {name for role in ("key", "value", "new") for name in fields.list_fields_with_role(role)}
     codes = next((codes for names, codes in _CODES.items() if present == set(names)), {})
     has_argument = {one for one, value in zip(f, fields.read_column("value"), strict=True) if value}
     if fields.options.functions or not numbers <= codes.keys() or "0" in has_argument:
@@ -253,9 +253,9 @@ def _determine_outcomes(
     without an end time is "info", and a cas with `ok: false` is "fail". Rules 2 and 3 of the module docstring
     have the details.
     """
-    ok, unknown = read_parsed_column(fields, "ok"), read_parsed_column(fields, "unknown")
+    ok, unknown = read_and_parse_column(fields, "ok"), read_and_parse_column(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
-    if not any(name.startswith("output.") for name in fields.list_names_with_role("ok")):
+    if not any(name.startswith("output.") for name in fields.list_fields_with_role("ok")):
         reports_ok = set(f)
     outcomes = []
     inferred = 0
@@ -280,7 +280,7 @@ def _determine_outcomes(
             outcomes.append("ok")
     doubtful = [at for at, outcome in enumerate(outcomes) if error[at] and outcome == "ok"]
     if doubtful:
-        warnings.append(format_warning_for_ok_records_with_errors(fields.records, doubtful))
+        warnings.append(format_ok_with_error_warning(fields.records, doubtful))
     if inferred:
         warnings.append(
             f"{fields.records.path}: {inferred} operations have no end or report no success: their outcome "
@@ -293,12 +293,12 @@ def _extract_arguments_and_results(fields: FieldRoles, f: list[Any]) -> tuple[li
     """Return two lists with one item per operation: the operations' arguments, and their results."""
     kv = is_kv_workload(set(f), fields.options)
     arguments, results, olds, news = (
-        (read_string_column if kv else read_parsed_column)(fields, role)
+        (read_string_column if kv else read_and_parse_column)(fields, role)
         for role in ("value", "result", "old", "new")
     )
-    found = read_parsed_column(fields, "found")
+    found = read_and_parse_column(fields, "found")
     # A single field holds both the argument of a write and the result of a read.
-    is_shared = not any(name.startswith(("input", "arg")) for name in fields.list_names_with_role("value"))
+    is_shared = not any(name.startswith(("input", "arg")) for name in fields.list_fields_with_role("value"))
     for at, function in enumerate(f):
         if function == "cas" and fields.has_role("old"):
             arguments[at] = [olds[at], news[at] if fields.has_role("new") else arguments[at]]
@@ -323,14 +323,15 @@ def _assign_processes(fields: FieldRoles, start: list[int], end: list[int], warn
     processes.
     """
     process: list[Any] = [
-        NEMESIS if normalize_keyword(one) == NEMESIS else one for one in read_parsed_column(fields, "process")
+        NEMESIS if normalize_keyword(one) == NEMESIS else one
+        for one in read_and_parse_column(fields, "process")
     ]
     clients: dict[str, list[int]] = {}
     for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):
         if process[at] != NEMESIS:
             clients.setdefault(str(process[at]), []).append(at)
     overlap = any(start[after] < end[before] for rows in clients.values() for before, after in pairwise(rows))
-    is_default = clients.keys() <= {"0"} and fields.list_names_with_role("process") == ["clientid"]
+    is_default = clients.keys() <= {"0"} and fields.list_fields_with_role("process") == ["clientid"]
     if not overlap and not is_default and None not in process:
         return process
     count = 0

@@ -88,7 +88,7 @@ def normalize_keyword(value: Any) -> str | None:
     return value.strip().removeprefix(":").lower() if isinstance(value, str) else None
 
 
-def is_header(cells: Sequence[str], options: ReadOptions) -> bool:
+def is_history_header(cells: Sequence[str], options: ReadOptions) -> bool:
     """Return whether the cells look like the column names of a history, such as process, type and value.
 
     At least three must be recognised, or two if one of them is the event type.
@@ -103,11 +103,11 @@ def is_header(cells: Sequence[str], options: ReadOptions) -> bool:
     return len(roles) >= 3 or (len(roles) == 2 and "type" in roles)
 
 
-def is_record(candidate: Any, options: ReadOptions) -> bool:
+def is_history_record(candidate: Any, options: ReadOptions) -> bool:
     """Return whether a value is a map with fields of an event or an operation."""
     return isinstance(candidate, dict) and (
         any(_MARKS_A_RECORD.fullmatch(normalize_name(name)) for name in candidate)
-        or is_header(list(candidate), options)
+        or is_history_header(list(candidate), options)
     )
 
 
@@ -133,7 +133,7 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
     found = {
         name: array
         for name, array in iter_nested_arrays(document, "")
-        if (normalize_name(name) in wanted if wanted else array and is_record(array[0], options))
+        if (normalize_name(name) in wanted if wanted else array and is_history_record(array[0], options))
     }
     if len(found) > 1:
         why = (
@@ -181,7 +181,7 @@ def describe_ignored_fields(path: Path, names: Iterable[Any]) -> list[str]:
     ]
 
 
-def format_warning_for_ok_records_with_errors(records: ParsedRecords, rows: Sequence[int]) -> str:
+def format_ok_with_error_warning(records: ParsedRecords, rows: Sequence[int]) -> str:
     """Return the warning about records that have both the type `ok` and an error."""
     return (
         f"{records.path}:{records.lines[rows[0]]}: {len(rows)} operations are ok but have an error; they "
@@ -302,7 +302,7 @@ class FieldRoles:
     def has_role(self, role: str) -> bool:
         return role in self._sources
 
-    def list_names_with_role(self, role: str) -> list[str]:
+    def list_fields_with_role(self, role: str) -> list[str]:
         """Return the normalized names of the file's fields that have this role."""
         return [self._normal[name] for name in self._sources.get(role, ())]
 
@@ -311,7 +311,7 @@ class FieldRoles:
 
         Return None if the name states no unit.
         """
-        for name in self.list_names_with_role(role)[:1]:
+        for name in self.list_fields_with_role(role)[:1]:
             match = re.fullmatch((EVENT | OPERATION)[role], name)
             if match and match["unit"]:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]

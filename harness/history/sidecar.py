@@ -24,7 +24,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.history.columns import (
     NOTHING,
-    Columns,
+    EventColumns,
     Values,
     build_value_columns,
     make_empty_version_column,
@@ -151,7 +151,7 @@ def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> EventDa
         at += arrays[name].nbytes
     start = np.zeros(len(arrays["length"]) + 1, np.int64)
     np.cumsum(arrays["length"], out=start[1:])
-    columns = Columns(
+    columns = EventColumns(
         time=np.cumsum(arrays["time"], dtype=np.int64),
         type=arrays["type"].astype(np.int8),
         process=_widen_integers(arrays["process"]),

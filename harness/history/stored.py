@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.history.columns import (
     AutoNumberingDict,
-    Columns,
+    EventColumns,
     Values,
     build_columns,
     build_value_columns,
@@ -49,7 +49,7 @@ class EventData:
     """The raw data of a `History`: its events as `Op` objects, and the same events as numpy columns."""
 
     rows: Sequence[Op]
-    columns: Columns
+    columns: EventColumns
     start: NDArray[np.int64] | None = None
     """The file offset of each line, followed by the end of the last. None if the events are not from a
     file."""
@@ -195,7 +195,7 @@ def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Eve
         absent = column < 0
         if absent.any():
             column[absent] = codes[None]
-    columns = Columns(
+    columns = EventColumns(
         time=scanned.time,
         type=scanned.type,
         process=scanned.process,

@@ -73,7 +73,7 @@ class EventTable:
         self.warnings.append(f"{self.path}: {text}")
 
 
-def read_parsed_column(fields: FieldRoles, role: str) -> list[Any]:
+def read_and_parse_column(fields: FieldRoles, role: str) -> list[Any]:
     """Return each record's value for a standard field such as "key", whatever the file calls that field.
 
     The text of CSV cells is parsed, so "7" becomes 7. Raises BrokenHistory, LimitExceeded.

@@ -56,7 +56,7 @@ class TrialStatistics:
                 if text := moment.partition(":")[2]:
                     self._has_appeared[text] = self._has_appeared.get(text, False) or run.trial.aimed > 0
 
-    def was_log_text_awaited_but_never_seen(self, text: str) -> bool:
+    def is_log_trigger_unseen(self, text: str) -> bool:
         """Return whether earlier trials waited for `text` in the nodes' logs, and none of them saw it.
 
         That can happen because log messages differ between the versions of a system.

@@ -107,7 +107,7 @@ def draw_faults(
         draw.draw_power_cut_on_slow_disk: 2 if has_peers else 16,
         draw.draw_disk_stalls: 3,
         draw.draw_pauses_with_held_messages: 4,
-        draw.draw_held_links: 3,
+        draw.draw_message_holding_faults: 3,
         draw.draw_syscall_faults: 5 if has_peers else 12,
         draw.draw_syscall_fault_after_operator_action: 3,
         draw.draw_fault_after_log_event: 2,
@@ -225,7 +225,7 @@ class _FaultSampler:
         target = "leader" if self._has_leader else "one"
         return self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
 
-    def draw_held_links(self) -> TrialFaults | None:
+    def draw_message_holding_faults(self) -> TrialFaults | None:
         """Draw network faults that hold back a node's messages, and deliver them late.
 
         They are often combined with maintenance or a membership change, which makes those messages outdated.
@@ -262,9 +262,7 @@ class _FaultSampler:
         action = self._experience.draw_underused_choice(dict.fromkeys(self._maintenance, 1.0), self._random)
         names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, *self._random.choice(_SYSCALL_PARTS))]
         line = self._space.moments.get(action.partition(":")[2])
-        moment = (
-            LOG + line if line and not self._experience.was_log_text_awaited_but_never_seen(line) else ACTION
-        )
+        moment = LOG + line if line and not self._experience.is_log_trigger_unseen(line) else ACTION
         return replace(self.draw_timing_for_faults([*names, action], _LONG[:2], _QUIET[2:-1]), moment=moment)
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
@@ -281,7 +279,7 @@ class _FaultSampler:
         killing = [kind for kind in self._isolating if get_fault_kind(kind).kills]
         [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
         line = self._space.moments.get(action.partition(":")[2])
-        if line and self._experience.was_log_text_awaited_but_never_seen(line):
+        if line and self._experience.is_log_trigger_unseen(line):
             line = None
         moment = self._add_random_delay(
             self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
@@ -297,8 +295,7 @@ class _FaultSampler:
         seen = [
             event
             for event, line in self._space.events.items()
-            if event in self._experience.trials_by_event
-            and not self._experience.was_log_text_awaited_but_never_seen(line)
+            if event in self._experience.trials_by_event and not self._experience.is_log_trigger_unseen(line)
         ]
         if not seen or not self._isolating:
             return None
@@ -348,13 +345,11 @@ class _FaultSampler:
         """
         kinds = [get_fault_kind(name.partition(":")[0]) for name in names]
         duration = self._random.choice(durations)
-        quiet = self._random.choice(quiets or self._list_possible_gaps_between_faults(kinds, duration))
+        quiet = self._random.choice(quiets or self._list_fault_gap_choices(kinds, duration))
         isolating = sum(kind.isolates_nodes for kind in kinds)
         return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
-    def _list_possible_gaps_between_faults(
-        self, kinds: Sequence[FaultKind], duration: float
-    ) -> Sequence[float]:
+    def _list_fault_gap_choices(self, kinds: Sequence[FaultKind], duration: float) -> Sequence[float]:
         """Return the pauses between two faults to choose from, for faults of these `kinds` and `duration`.
 
         The pauses are short only if the faults are brief, and none of them restarts a node.

@@ -20,7 +20,7 @@ from splitbrain.harness.night.process import WorkerPool
 from splitbrain.harness.options import WrongOption, get_option_value, parse_options
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store import Outcome, night
-from splitbrain.harness.store.night import EntryRecord, NightRecord, RecordWriter
+from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
 from splitbrain.harness.worlds import SetupError
 
 
@@ -36,7 +36,7 @@ def create_hunt_records(plan: Plan, seed: int) -> list[NightRecord]:
     return records
 
 
-def list_entries_for_trust_check(writer: RecordWriter) -> Iterator[EntryRecord]:
+def list_entries_for_trust_check(writer: NightRecordWriter) -> Iterator[EntryRecord]:
     """Yield the entries to check for untrusted options before a night's unfinished hunts are resumed.
 
     The entries are the unfinished trials, plus placeholders for the trials that have not been drawn yet.
@@ -48,7 +48,7 @@ def list_entries_for_trust_check(writer: RecordWriter) -> Iterator[EntryRecord]:
 
 
 def run_unfinished_hunts(
-    writer: RecordWriter,
+    writer: NightRecordWriter,
     root: Path,
     machines: WorkerPool,
     print_line: Callable[[str], None],
@@ -62,7 +62,7 @@ def run_unfinished_hunts(
     """
     outcomes: list[Outcome] = []
     for directory in night.list_hunts(writer.folder):
-        with closing(RecordWriter(directory)) as hunt:
+        with closing(NightRecordWriter(directory)) as hunt:
             record, spent_before = hunt.record, hunt.record.spent_seconds
             if record.finished is None:
                 left = writer.record.budget_seconds - writer.record.spent_seconds
@@ -84,7 +84,7 @@ def _has_started_any_trial(record: NightRecord) -> bool:
 
 
 def _run_hunt(
-    writer: RecordWriter,
+    writer: NightRecordWriter,
     root: Path,
     machines: WorkerPool,
     print_line: Callable[[str], None],
@@ -112,7 +112,7 @@ def _run_hunt(
         writer.save()
         if not summarize(record).conclusive_trial_count:
             return
-    for line in session.describe_result(record, root):
+    for line in session.format_hunt_summary(record, root):
         print_line(line)
 
 

@@ -12,7 +12,7 @@ from splitbrain.harness.faults.timeline import (
     LEADER_TARGETS,
     get_effect_time_ns,
     has_fault_taken_effect,
-    is_fault,
+    is_fault_operation,
     is_fault_start,
     list_injected_faults,
     parse_fault_name,
@@ -53,7 +53,7 @@ def list_symptoms(results: Results) -> list[str]:
     ]
 
 
-def find_first_anomaly(history: History, results: Results, symptom: str) -> tuple[float, float] | None:
+def find_first_anomaly_window(history: History, results: Results, symptom: str) -> tuple[float, float] | None:
     """Return the time window in which the run's first anomaly named `symptom` happened, or None if unknown.
 
     The window is (earliest, latest), in seconds. For a lost write, it lasts from the time at which the value
@@ -73,7 +73,7 @@ def find_first_anomaly(history: History, results: Results, symptom: str) -> tupl
     return next((one.window or (one.at, one.at) for one in findings), None)
 
 
-def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
+def extract_fault_script_steps(history: History, moment: str = "") -> list[RecordedStep]:
     """Convert the starts and stops of the faults in a run's history to the steps of a fault script.
 
     `moment` is the value of the run's `--moment` option, which names the event that triggered its faults.
@@ -98,11 +98,11 @@ def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
             watch = (watch[0] if watch else begun.time, value.get("node"))
             continue
         at_ns = get_effect_time_ns(begun, completed)
-        if is_fault_start(begun.f) and at_ns not in unsprung and _has_target(value):
+        if is_fault_start(begun.f) and at_ns not in unsprung and _has_fault_target(value):
             active.add(kind)
             step = _build_fault_start_step(begun, completed, previous_ns, watch, jitter)
             step = _copy_step_with_leader(step, value, _find_leader(leaders, completed.time / 1e9))
-        elif is_fault(begun.f) and not is_fault_start(begun.f) and kind in active:
+        elif is_fault_operation(begun.f) and not is_fault_start(begun.f) and kind in active:
             active.remove(kind)
             step = ScriptStep(round_seconds((begun.time - previous_ns) / 1e9), begun.f)
         else:
@@ -112,7 +112,7 @@ def extract_steps(history: History, moment: str = "") -> list[RecordedStep]:
     return recorded
 
 
-def _has_target(value: Mapping[str, Any]) -> bool:
+def _has_fault_target(value: Mapping[str, Any]) -> bool:
     return has_fault_taken_effect(_strip_fault_outcome_fields(value))
 
 

@@ -18,7 +18,7 @@ from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.simulation.candidates import get_script
 from splitbrain.harness.simulation.fault_script import ScriptStep, rename_nodes
 from splitbrain.harness.simulation.scenario import Scenario
-from splitbrain.harness.systems import ask_for_leader
+from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Nemesis, Test
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.moments import ELECTION, LOG, EventTriggeredNemesis
@@ -167,7 +167,7 @@ class ScriptedNemesis:
             return {"target": LEADER, **note}
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOOKUP_SECONDS):
-                leader = await ask_for_leader(environment.system, environment.cluster, home)
+                leader = await try_fetch_leader(environment.system, environment.cluster, home)
                 if leader in environment.cluster.nodes and environment.cluster.is_process_running(leader):
                     self._bind_placeholder_to_node(step.leader, leader)
         return {}

@@ -69,7 +69,7 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
     test, world = build_script_test(scenario), registry.create_world(scenario.world)
     directories: list[Path] = []
 
-    def refuse_second_run(directory: Path) -> None:
+    def abort_on_normal_speed_rerun(directory: Path) -> None:
         directories.append(directory)
         if len(directories) > 1:
             raise _NeedsNormalSpeed
@@ -81,7 +81,7 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
             world,
             root,
             io.StringIO(),
-            began=refuse_second_run,
+            began=abort_on_normal_speed_rerun,
             is_trial=True,
             crowding=CpuLoadMonitor(),
         )
@@ -104,7 +104,7 @@ def repeat_script(
     deadline = time.monotonic() + seconds
     while True:
         yield (run := run_script(scenario, root, command))
-        is_over = time.monotonic() + scenario.real_seconds > deadline
+        is_over = time.monotonic() + scenario.wall_clock_seconds > deadline
         if run.has_symptom or run.results.outcome == "setup failed" or is_over:
             return
 
@@ -118,13 +118,13 @@ def can_inject_script_faults(scenario: Scenario) -> bool:
     return True
 
 
-def count_default_jobs() -> int:
+def compute_default_parallelism() -> int:
     """Return how many trials this machine should run at once."""
     memory = capacity.read_available_memory_bytes() / _TRIAL_MEMORY_BYTES
     return max(1, int(min(_TRIALS_PER_CORE * capacity.count_usable_cores(), memory)))
 
 
-class ParallelTrials:
+class ParallelTrialRunner:
     """A `search.TrialRunner` that runs fault scripts in a process pool, and then deletes their files."""
 
     def __init__(self, jobs: int, directory: Path) -> None:

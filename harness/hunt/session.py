@@ -18,7 +18,7 @@ from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import AdaptiveLocalPool
 from splitbrain.harness.night.process import FixedLocalPool, WorkerPool
 from splitbrain.harness.night.scheduler import Scheduler
-from splitbrain.harness.store.night import HuntRecord, NightRecord, PlanRecord, RecordWriter
+from splitbrain.harness.store.night import HuntRecord, NightRecord, NightRecordWriter, PlanRecord
 
 _INDEX_SECONDS = 30.0
 """How old the index page may get while no trial has a new symptom."""
@@ -40,7 +40,7 @@ def create_hunt_record(
 
 
 def run_hunt(
-    writer: RecordWriter,
+    writer: NightRecordWriter,
     space: TrialSpace,
     root: Path,
     machines: WorkerPool,
@@ -53,7 +53,7 @@ def run_hunt(
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
     hunt.features, hunt.events, hunt.left_out = (
-        space.drawable_names_by_category,
+        space.choices_by_category,
         dict(space.events),
         dict(space.left_out),
     )
@@ -76,7 +76,7 @@ def run_hunt(
                 indexed = time.monotonic()
 
 
-def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
+def format_hunt_summary(record: NightRecord, root: Path) -> Sequence[str]:
     """Return the lines that summarize a hunt, with a blank line before and after them."""
     return ["", *result.format_summary(result.summarize(record), root), ""]
 

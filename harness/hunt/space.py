@@ -60,7 +60,7 @@ class TrialSpace:
     """The highest `--speed` that may be drawn."""
 
     @property
-    def drawable_names_by_category(self) -> dict[str, list[str]]:
+    def choices_by_category(self) -> dict[str, list[str]]:
         """The names of all "workloads", "faults" and "settings" that can be drawn, for the hunt's summary."""
         kinds = {kind for some in self.kinds.values() for kind in some}
         if get_option_value(parse_options(self.fixed, "hunt"), "nemesis") is not None:
@@ -102,7 +102,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if is_local and world.name == REAL_WORLD and get_option_value(given, "speed") is None:
         highest_speed = speed.compute_max_speed_factor(system.get_fault_duration_seconds(test.options))
-    if highest_speed > 1 and (why := speed.explain_why_speedup_is_unsupported(world)) is not None:
+    if highest_speed > 1 and (why := speed.explain_unsupported_speedup(world)) is not None:
         highest_speed, left_out["speed"] = 1, why
     return TrialSpace(
         fixed=fixed,
@@ -173,7 +173,10 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
 
 
 def _list_node_counts(options: Options, declared: SearchSpace) -> Sequence[int | None]:
-    if get_option_value(options, "nodes") is not None or resolve.find_named_hosts(options) is not None:
+    if (
+        get_option_value(options, "nodes") is not None
+        or resolve.list_user_specified_hosts(options) is not None
+    ):
         return [None]
     servers = get_option_value(options, "servers") or 1
     return [count for count in declared.nodes if count >= servers] or [servers]

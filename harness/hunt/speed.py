@@ -42,7 +42,7 @@ def compute_max_speed_factor(fault_seconds: float) -> int:
     return min(_FACTOR_MAX, affordable, int(fault_seconds / _REAL_FAULT_SECONDS_MIN))
 
 
-def explain_why_speedup_is_unsupported(world: World) -> str | None:
+def explain_unsupported_speedup(world: World) -> str | None:
     """Return the reason why `world` does not support `--speed`, or None if it does.
 
     To find out, this opens a cluster of one node and tries to speed up its time.

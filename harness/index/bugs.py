@@ -31,7 +31,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.index.digests import RunSummary
-from splitbrain.harness.index.nights import Night
+from splitbrain.harness.index.nights import NightRuns
 from splitbrain.harness.store import FAILED as FAILED
 from splitbrain.harness.store import KEPT
 
@@ -93,7 +93,7 @@ class Bug:
         return self.last.outcome not in FAILED
 
 
-def collect_bugs_with_status(nights: Sequence[Night]) -> list[Bug]:
+def collect_bugs_with_status(nights: Sequence[NightRuns]) -> list[Bug]:
     """Return the bugs that the runs of `nights` showed, each with its status after the last night.
 
     They are ordered by status (new, ongoing, absent, fixed), and then by how many runs show them.
@@ -152,7 +152,7 @@ def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
     )
 
 
-def _compute_probability_bug_stays_hidden(failures: int, runs: int, later_passes: int) -> float:
+def _compute_bug_miss_probability(failures: int, runs: int, later_passes: int) -> float:
     """Return the probability that `later_passes` runs in a row would pass if the bug were still present.
 
     The bug's failure rate is estimated, with Jeffreys' prior, from `failures` failures in `runs` earlier
@@ -167,23 +167,23 @@ def _compute_probability_bug_stays_hidden(failures: int, runs: int, later_passes
     )
 
 
-def _count_passes_needed_to_confirm_fix(failures: int, runs: int, later_passes: int) -> int | None:
+def _count_passes_to_confirm_fix(failures: int, runs: int, later_passes: int) -> int | None:
     """Return the smallest number of consecutive passing runs that is enough to consider a bug fixed.
 
     The bug occurred in `failures` of `runs` runs, and then `later_passes` runs passed. Return None if
     `later_passes` runs are not yet enough.
     """
-    if _compute_probability_bug_stays_hidden(failures, runs, later_passes) >= CHANCE:
+    if _compute_bug_miss_probability(failures, runs, later_passes) >= CHANCE:
         return None
     return bisect_left(
         range(later_passes),
         True,
-        key=lambda less: _compute_probability_bug_stays_hidden(failures, runs, less) < CHANCE,
+        key=lambda less: _compute_bug_miss_probability(failures, runs, less) < CHANCE,
     )
 
 
 def _build_bug(
-    system: str, symptom: str, runs: Sequence[RunSummary], hits: IntArray, tries: IntArray, night: Night
+    system: str, symptom: str, runs: Sequence[RunSummary], hits: IntArray, tries: IntArray, night: NightRuns
 ) -> Bug:
     """Build the `Bug` for one kind of failure (`symptom`) of one system, with its status after `night`.
 
@@ -193,7 +193,7 @@ def _build_bug(
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False
     for earlier, later in pairwise(shows):
-        passes = _count_passes_needed_to_confirm_fix(seen, earlier - begun + 1, later - earlier - 1)
+        passes = _count_passes_to_confirm_fix(seen, earlier - begun + 1, later - earlier - 1)
         if passes is None or runs[tries[earlier]].night == runs[tries[later]].night:
             seen += 1
         else:
@@ -201,7 +201,7 @@ def _build_bug(
     last, tried = shows[-1], shows[-1] - begun + 1
     quiet = len(tries) - last - 1
     lately = range(max(0, len(tries) - LATELY), len(tries))
-    enough = _count_passes_needed_to_confirm_fix(seen, tried, quiet)
+    enough = _count_passes_to_confirm_fix(seen, tried, quiet)
     first_run, last_run = runs[tries[begun]], runs[tries[last]]
     status: Status
     if last_run.night == night.name:
@@ -224,7 +224,7 @@ def _build_bug(
         tried=tried,
         silent=runs[tries[last + 1]] if quiet else None,
         quiet=quiet,
-        chance=_compute_probability_bug_stays_hidden(seen, tried, quiet),
+        chance=_compute_bug_miss_probability(seen, tried, quiet),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
         fixed_in="" if enough is None else runs[tries[last + enough]].night,
     )

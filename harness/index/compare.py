@@ -80,13 +80,15 @@ def _read_run_summary(folder: Path) -> RunSummary:
         raise UnknownRunSelection(
             f"{folder}: this run has no verdict; run `splitbrain check {folder}`"
         ) from None
-    return digests.summarize_run(f"{run.parent.name}/{run.name}", run.name, store.read_test(folder), results)
+    return digests.summarize_run(
+        f"{run.parent.name}/{run.name}", run.name, store.read_test_record(folder), results
+    )
 
 
 def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[str]:
     """Yield lines of text that say how the failures and metrics of two sets of runs differ."""
     yield f"{_describe_compared_runs(before)} → {_describe_compared_runs(after)}"
-    old, new = _group_by_series(before.runs), _group_by_series(after.runs)
+    old, new = _group_runs_by_configuration(before.runs), _group_runs_by_configuration(after.runs)
     both = old.keys() & new.keys()
     if both:
         changed = list(_compare_symptoms(old, new, both))
@@ -98,7 +100,10 @@ def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[st
         yield "The two sides have no test in common, so there is nothing to compare."
     for alone, name in ((old.keys() - new.keys(), before.name), (new.keys() - old.keys(), after.name)):
         if alone:
-            yield f"Only in {name}: {'; '.join(sorted(_describe_series(series) for series in alone))}"
+            yield (
+                f"Only in {name}: "
+                f"{'; '.join(sorted(_describe_test_configuration(series) for series in alone))}"
+            )
 
 
 def _describe_compared_runs(one: ComparedRuns) -> str:
@@ -108,14 +113,14 @@ def _describe_compared_runs(one: ComparedRuns) -> str:
 _Runs = Mapping[tuple[str, ...], Sequence[RunSummary]]
 
 
-def _group_by_series(runs: Sequence[RunSummary]) -> _Runs:
+def _group_runs_by_configuration(runs: Sequence[RunSummary]) -> _Runs:
     found: defaultdict[tuple[str, ...], list[RunSummary]] = defaultdict(list)
     for run in runs:
         found[run.comparison_key].append(run)
     return found
 
 
-def _describe_series(series: tuple[str, ...]) -> str:
+def _describe_test_configuration(series: tuple[str, ...]) -> str:
     system, world, workload, nemesis, options = series
     test = ", ".join(filter(None, (workload, nemesis, options)))
     return f"{test} ({words.format_system_and_world(system, world)})"

@@ -98,7 +98,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         world=test.world,
         workload=test.workload,
         nemesis=test.nemesis,
-        options=format_test_defining_options(_list_non_default_options(test)),
+        options=format_distinguishing_options(_list_non_default_options(test)),
         outcome=results.outcome,
         symptoms=tuple(list_failure_signatures(results)),
         said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
@@ -135,7 +135,7 @@ def describe_tested_version(test: TestRecord) -> str:
     return ", ".join(filter(None, parts))
 
 
-def format_test_defining_options(options: Iterable[str]) -> str:
+def format_distinguishing_options(options: Iterable[str]) -> str:
     """Join the options that change what a run tests, such as `--reads=stale`, into one string.
 
     Options that only set the run's length or speed are left out.

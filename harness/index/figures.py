@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from statistics import median
 
 from splitbrain.harness.index.digests import FIGURES, RunSummary
-from splitbrain.harness.index.nights import Night
+from splitbrain.harness.index.nights import NightRuns
 
 SHOWN = 60
 """How many nights a metric's graph covers."""
@@ -77,7 +77,7 @@ def compute_median_metrics(runs: Sequence[RunSummary]) -> dict[Key, dict[str, fl
     return {one: {name: median(values) for name, values in mine.items()} for one, mine in found.items()}
 
 
-def collect_metric_series(nights: Sequence[Night]) -> Mapping[Key, Sequence[MetricSeries]]:
+def collect_metric_series(nights: Sequence[NightRuns]) -> Mapping[Key, Sequence[MetricSeries]]:
     """Return the night-by-night values of each metric that the last night measured.
 
     They are grouped by system, world, workload and options.

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.index.bugs import FAILED
-from splitbrain.harness.index.digests import RunSummary, format_test_defining_options
-from splitbrain.harness.index.nights import Night
+from splitbrain.harness.index.digests import RunSummary, format_distinguishing_options
+from splitbrain.harness.index.nights import NightRuns
 from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.run.checking import WEIGHT
 from splitbrain.harness.store import Outcome
@@ -19,7 +19,7 @@ LOOKED_BACK = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Cell:
+class OutcomeCell:
     """One cell of the outcome table: the recent results of one workload under one nemesis."""
 
     runs: Sequence[RunSummary]
@@ -42,26 +42,26 @@ class Cell:
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class WorkloadRow:
     workload: str
     options: str
-    cells: Sequence[Cell | None]
+    cells: Sequence[OutcomeCell | None]
     """A cell for each nemesis of the grid; None where nothing has run lately."""
 
 
 @dataclass(frozen=True, slots=True)
-class Grid:
+class OutcomeGrid:
     system: str
     world: str
     nemeses: Sequence[str]
-    rows: Sequence[Row]
+    rows: Sequence[WorkloadRow]
     """The rows, those with the most severe outcomes first."""
 
 
 _Series = tuple[str, str, str, str, str]
 
 
-def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Grid]:
+def build_grids(nights: Sequence[NightRuns], planned: NightRecord | None) -> list[OutcomeGrid]:
     """Return one workload-by-nemesis table of outcomes for each system and world that the recent nights
     tested.
 
@@ -74,7 +74,7 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
     for night in nights[-LOOKED_BACK:]:
         for run in night.runs:
             (tonight if night is nights[-1] else earlier)[run.comparison_key].append(run)
-    waiting = _index_entries_by_series(planned) if planned is not None else {}
+    waiting = _index_entries_by_configuration(planned) if planned is not None else {}
     places = dict.fromkeys([*tonight, *waiting, *earlier])
     cells = {
         place: _build_cell(tonight.get(place, []), waiting.get(place), earlier.get(place, []))
@@ -89,8 +89,10 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
     return sorted(found, key=lambda grid: _severity_sort_key(cell for row in grid.rows for cell in row.cells))
 
 
-def _build_cell(runs: Sequence[RunSummary], entry: EntryRecord | None, before: Sequence[RunSummary]) -> Cell:
-    return Cell(
+def _build_cell(
+    runs: Sequence[RunSummary], entry: EntryRecord | None, before: Sequence[RunSummary]
+) -> OutcomeCell:
+    return OutcomeCell(
         runs=sorted(runs, key=lambda run: WEIGHT.index(run.outcome)),
         entry=None if runs else entry,
         earlier=before[-1] if before else None,
@@ -98,12 +100,12 @@ def _build_cell(runs: Sequence[RunSummary], entry: EntryRecord | None, before: S
     )
 
 
-def _severity_sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
+def _severity_sort_key(cells: Iterable[OutcomeCell | None]) -> tuple[int, ...]:
     """Return a sort key for a row or table of `cells`. Those with the most severe outcomes sort first."""
     return tuple(sorted(WEIGHT.index(cell.outcome) for cell in cells if cell and cell.outcome)) or (99,)
 
 
-def _index_entries_by_series(planned: NightRecord) -> dict[_Series, EntryRecord]:
+def _index_entries_by_configuration(planned: NightRecord) -> dict[_Series, EntryRecord]:
     """Return the night's planned entries, keyed by (system, world, workload, nemesis, options)."""
     return {
         (
@@ -111,21 +113,21 @@ def _index_entries_by_series(planned: NightRecord) -> dict[_Series, EntryRecord]
             entry.world,
             entry.workload,
             entry.nemesis,
-            format_test_defining_options(entry.redacted_options),
+            format_distinguishing_options(entry.redacted_options),
         ): entry
         for entry in planned.entries
     }
 
 
-def _build_grid(system: str, world: str, cells: Mapping[_Series, Cell]) -> Grid:
+def _build_grid(system: str, world: str, cells: Mapping[_Series, OutcomeCell]) -> OutcomeGrid:
     known = {nemesis: place for place, nemesis in enumerate(NIGHTLY)}
     nemeses = sorted({place[3] for place in cells}, key=lambda one: (known.get(one, len(known)), one))
     rows = [
-        Row(
+        WorkloadRow(
             workload,
             options,
             [cells.get((system, world, workload, nemesis, options)) for nemesis in nemeses],
         )
         for workload, options in sorted({(place[2], place[4]) for place in cells})
     ]
-    return Grid(system, world, nemeses, sorted(rows, key=lambda row: _severity_sort_key(row.cells)))
+    return OutcomeGrid(system, world, nemeses, sorted(rows, key=lambda row: _severity_sort_key(row.cells)))

@@ -65,7 +65,7 @@ class UncheckedRun:
 
 
 @dataclass(frozen=True, slots=True)
-class Night:
+class NightRuns:
     """The runs of a night, ordered by start time."""
 
     name: str
@@ -81,7 +81,7 @@ class StoreSnapshot:
     """A snapshot of a store's runs and nights."""
 
     root: Path
-    nights: Sequence[Night]
+    nights: Sequence[NightRuns]
     """The nights that were planned or have a run with a verdict, the oldest first."""
     unjudged: Sequence[UncheckedRun]
     there: frozenset[str]
@@ -110,13 +110,13 @@ def read_store(root: Path, kept: RunSummaryFile | None = None) -> StoreSnapshot:
             kept.add(new)
         except OSError as error:
             raise store.make_unwritable_error(root / digests.FILE, error) from error
-    nights: dict[str, Night] = {}
+    nights: dict[str, NightRuns] = {}
     for one in sorted([*known.values(), *new], key=lambda one: one.start_timestamp):
         if one.night not in nights:
-            nights[one.night] = Night(one.night)
+            nights[one.night] = NightRuns(one.night)
         nights[one.night].runs.append(one)
     for folder in record.list_nights(root):  # a planned night is shown even if it has no run
-        nights.setdefault(folder.name, Night(folder.name))
+        nights.setdefault(folder.name, NightRuns(folder.name))
     ordered = [nights[name] for name in sorted(nights)]
     return StoreSnapshot(
         root, ordered, unjudged, there, _list_nights_with_pages(root), frozenset(one.night for one in new)
@@ -177,7 +177,7 @@ def _read_new_runs(
         folder = root / run
         test: TestRecord | None = None
         try:
-            test = store.read_test(folder)
+            test = store.read_test_record(folder)
             new.append(digests.summarize_run(run, find_night(run), test, store.read_results(folder)))
         except FileNotFoundError as error:
             state, why = _explain_missing_verdict(folder, str(error.filename))
@@ -262,7 +262,7 @@ def _get_night_date(stamp: str) -> str:
     return (parse_timestamp(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
 
 
-def read_record(root: Path, night: Night) -> NightRecord | None:
+def read_night_record(root: Path, night: NightRuns) -> NightRecord | None:
     """Read the night's night.json. Raises NewerFormat.
 
     Return None if the file is damaged, or if it is missing because the night's runs had no plan.

@@ -10,7 +10,7 @@ from pathlib import Path
 from splitbrain.harness.index import words
 from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
-from splitbrain.harness.index.nights import PAGE, Night, StoreSnapshot
+from splitbrain.harness.index.nights import PAGE, NightRuns, StoreSnapshot
 from splitbrain.harness.index.view import NightView, suggest_command
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.formatting import Tone
@@ -78,13 +78,13 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
 class CalendarSquare:
     """One square in the calendar on the store's HTML page. Each square represents a night."""
 
-    night: Night
+    night: NightRuns
     tone: Tone
     said: str
     href: str | None
 
 
-def _build_calendar_square(snapshot: StoreSnapshot, night: Night, root_url: str) -> CalendarSquare:
+def _build_calendar_square(snapshot: StoreSnapshot, night: NightRuns, root_url: str) -> CalendarSquare:
     tones = {words.TONES[run.outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
     href = f"{root_url}{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None

@@ -8,7 +8,7 @@ from html import escape
 
 from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import Bug
-from splitbrain.harness.index.grid import Cell, Grid
+from splitbrain.harness.index.grid import OutcomeCell, OutcomeGrid
 from splitbrain.harness.index.view import NightView, suggest_command
 
 _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
@@ -51,7 +51,7 @@ def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
         yield from (f"    {line}" for line in step.command.splitlines())
 
 
-def _format_grid(grid: Grid) -> Iterator[str]:
+def _format_grid(grid: OutcomeGrid) -> Iterator[str]:
     yield f"\n<details><summary>{escape(words.format_system_and_world(grid.system, grid.world))}</summary>\n"
     yield f"| | {' | '.join(map(escape_markdown, grid.nemeses))} |"
     yield f"|---{'|---' * len(grid.nemeses)}|"
@@ -61,7 +61,7 @@ def _format_grid(grid: Grid) -> Iterator[str]:
     yield "\n</details>"
 
 
-def _format_cell(cell: Cell | None) -> str:
+def _format_cell(cell: OutcomeCell | None) -> str:
     if cell is None or cell.outcome is None:
         return cell.entry.state if cell is not None and cell.entry is not None else ""
     more = words.format_cell_note(cell)

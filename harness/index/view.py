@@ -14,8 +14,8 @@ from splitbrain.harness.index import figures, grid, hunt, nights
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
-from splitbrain.harness.index.grid import Grid
-from splitbrain.harness.index.nights import Night, StoreSnapshot, UncheckedRun
+from splitbrain.harness.index.grid import OutcomeGrid
+from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import TEST, NightRecord
@@ -29,13 +29,13 @@ class NightView:
     """Everything that a night's overview page shows: its runs, its bugs, and trends from earlier nights."""
 
     store: StoreSnapshot
-    nights: Sequence[Night]
+    nights: Sequence[NightRuns]
     """The nights up to and including this one. Empty if the store has no verdict."""
     planned: NightRecord | None
     is_running: bool
     """Whether a process is running the night's plan."""
     bugs: Sequence[Bug]
-    grids: Sequence[Grid]
+    grids: Sequence[OutcomeGrid]
     lines: Mapping[Key, Sequence[MetricSeries]]
     unjudged: Sequence[UncheckedRun]
     """The night's runs without a verdict, the newest first."""
@@ -61,7 +61,7 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
             raise KeyError(name)
     begins = shown[-1].name if shown else ""
     ends = snapshot.nights[len(shown)].name if len(shown) < len(snapshot.nights) else "~"
-    planned = nights.read_record(snapshot.root, shown[-1]) if shown else None
+    planned = nights.read_night_record(snapshot.root, shown[-1]) if shown else None
     is_hunt = planned is not None and planned.hunt is not None
     # Each trial has options of its own, so grids and figures have nothing to compare it with.
     late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
@@ -85,9 +85,9 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
     )
 
 
-def _exclude_hunt_trials(night: Night, directory: Path) -> Night:
+def _exclude_hunt_trials(night: NightRuns, directory: Path) -> NightRuns:
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in record.read_hunts(directory)))
-    return Night(night.name, [run for run in night.runs if run.run not in trials]) if trials else night
+    return NightRuns(night.name, [run for run in night.runs if run.run not in trials]) if trials else night
 
 
 class SuggestedCommand(NamedTuple):
@@ -118,7 +118,7 @@ def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
                 return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:
-            return SuggestedCommand("Run it again", shlex.join(store.read_test(folder).command))
+            return SuggestedCommand("Run it again", shlex.join(store.read_test_record(folder).command))
         except (StoreError, FileNotFoundError):
             continue
     return None
@@ -131,7 +131,7 @@ def _may_need_trust_flag(folder: Path) -> bool:
     This is a guess: an exact answer would require importing the run's adapter.
     """
     try:
-        test = store.read_test(folder)
+        test = store.read_test_record(folder)
     except (StoreError, FileNotFoundError):
         return False
     return bool(test.agent or test.upgrade_to or test.extra)

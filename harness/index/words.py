@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from splitbrain.harness.index.bugs import Bug, Status
 from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
-from splitbrain.harness.index.grid import Cell
+from splitbrain.harness.index.grid import OutcomeCell
 from splitbrain.harness.index.hunt import summarize
-from splitbrain.harness.index.nights import Night, UncheckedRun
+from splitbrain.harness.index.nights import NightRuns, UncheckedRun
 from splitbrain.harness.index.view import NightView, shorten_path
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import Outcome
@@ -183,7 +183,7 @@ def describe_bug_history(bug: Bug) -> str:
             came = "New" if bug.status == "new" else "Back after being fixed"
             if bug.before is None and bug.tried == 1:
                 return "New: seen in the first run that could show it."
-            return f"{came}{_describe_first_sighting(bug)}. Seen in {often}."
+            return f"{came}{_describe_first_occurrence(bug)}. Seen in {often}."
         case "ongoing":
             since = f" with {format_system_version(bug.first)}" if bug.first.version else ""
             return f"Present since {format_date_and_time(bug.first.night)}{since}, in {often}."
@@ -194,7 +194,7 @@ def describe_bug_history(bug: Bug) -> str:
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
                 f"Fixed{by} on {format_date_and_time(bug.silent.night)}{same}: it was in "
-                f"{often}{_format_in_version_phrase(bug.last) if changed else ''}, "
+                f"{often}{_format_version_suffix(bug.last) if changed else ''}, "
                 f"and is in none of the {bug.quiet} since."
             )
         case "not seen":
@@ -202,16 +202,16 @@ def describe_bug_history(bug: Bug) -> str:
             return (
                 f"Not seen in {runs} that could show it, which may be chance ({format_percent(bug.chance)}): "
                 f"before, it was in {often}. "
-                f"Last seen on {format_date_and_time(bug.last.night)}{_format_in_version_phrase(bug.last)}."
+                f"Last seen on {format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{format_date_and_time(bug.last.night)}{_format_in_version_phrase(bug.last)}."
+                f"{format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
 
 
-def _describe_first_sighting(bug: Bug) -> str:
+def _describe_first_occurrence(bug: Bug) -> str:
     """Return the end of a sentence about a new bug, which names the last version or date without the bug.
 
     For a system named "memory", an example is " with memory 1.3: 1.2 did not show it on 2026-03-04 22:00".
@@ -227,7 +227,7 @@ def _describe_first_sighting(bug: Bug) -> str:
     return f" with {format_system_version(bug.first)}: {earlier} did not show it on {date}"
 
 
-def _format_in_version_phrase(run: RunSummary) -> str:
+def _format_version_suffix(run: RunSummary) -> str:
     return f" in {format_system_version(run)}" if run.version else ""
 
 
@@ -266,7 +266,7 @@ def get_outcome_symbol(outcome: Outcome) -> str:
     return {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}[TONES[outcome]]
 
 
-def format_cell_note(cell: Cell) -> str:
+def format_cell_note(cell: OutcomeCell) -> str:
     """Return the text under a cell's outcome in the table, such as "2 of 3 runs, failed in 4 of the last 10".
 
     The first part counts the night's runs that had the cell's outcome. The second counts the recent failures.
@@ -291,7 +291,7 @@ def format_system_and_world(system: str, world: str) -> str:
     return f"{system} in the {world} world"
 
 
-def format_tested_versions(night: Night) -> str:
+def format_tested_versions(night: NightRuns) -> str:
     """Return the systems and versions that a night tested, such as "memory 1.3, etcd 3.4.30"."""
     return ", ".join(dict.fromkeys(format_system_version(run) for run in night.runs))
 

@@ -40,14 +40,14 @@ class AdaptiveLocalPool:
         load."""
         self._workloads = workloads
         self._is_fixed = jobs is not None
-        self._least = FixedLocalPool(jobs).count_slots()
+        self._least = FixedLocalPool(jobs).get_concurrency_limit()
         self._cores = capacity.count_usable_cores()
         self._workers: list[LocalWorkerProcess] = []
         self._samples = deque([load.sample_cpu_counters()])
         self._last_start = -math.inf
         self._server: ForkServer | None = None
 
-    def count_slots(self) -> int:
+    def get_concurrency_limit(self) -> int:
         """Return how many trials may run at once, given the machine's current load.
 
         Call it several times a second, so that the limit follows the load.

@@ -55,7 +55,7 @@ class DaskWorkerPool:
         """
         self._client = dask.connect(address)
 
-    def count_slots(self) -> int:
+    def get_concurrency_limit(self) -> int:
         """Return how many plan entries may run at once: one per Dask worker thread, and at least 1."""
         return dask.count_worker_threads(self._client)
 

@@ -273,7 +273,7 @@ def _build_entries_from_table(
     for key in table:
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
-    for words in itertools.product(*(_expand_key_to_arguments(key, item) for key, item in table.items())):
+    for words in itertools.product(*(_expand_plan_option(key, item) for key, item in table.items())):
         options = parse_options([*itertools.chain(*words), *override_arguments])
         resolve.choose_world(options)
         validate.validate_options(options)
@@ -299,9 +299,7 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str]) -> list[PlannedH
                 raise PlanError(
                     f"no key {key!r}; there are budget, trials, {', '.join(list_option_names('plan'))}"
                 )
-            for words in itertools.product(
-                *(_expand_key_to_arguments(key, item) for key, item in table.items())
-            ):
+            for words in itertools.product(*(_expand_plan_option(key, item) for key, item in table.items())):
                 options = parse_options([*itertools.chain(*words), *override_arguments], "hunt")
                 resolve.choose_world(options)
                 hunts.append(PlannedHunt(number, list_non_default_arguments(options, "hunt"), budget, trials))
@@ -313,7 +311,7 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str]) -> list[PlannedH
 def _includes_simulated_world(table: dict[str, Any]) -> bool:
     """Return whether a table of the plan file lists "sim" under its key `world`. `--world` is not
     considered."""
-    return [f"--world={SIMULATED_WORLD}"] in _expand_key_to_arguments("world", table.get("world", ""))
+    return [f"--world={SIMULATED_WORLD}"] in _expand_plan_option("world", table.get("world", ""))
 
 
 def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterator[EntryRecord]:
@@ -331,7 +329,7 @@ def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterat
             yield entry
 
 
-def _expand_key_to_arguments(key: str, item: Any) -> list[list[str]]:
+def _expand_plan_option(key: str, item: Any) -> list[list[str]]:
     """Convert one `key = item` line of a plan file to command-line arguments, with one list per alternative.
 
     For example, `nodes = [3, 5]` gives `[["--nodes=3"], ["--nodes=5"]]`. The key "setting" is an exception:

@@ -56,7 +56,7 @@ class Worker(Protocol):
 class WorkerPool(Protocol):
     """A pool of local or remote workers that run a night's plan entries."""
 
-    def count_slots(self) -> int:
+    def get_concurrency_limit(self) -> int:
         """Return how many entries may run at once."""
         ...
 
@@ -77,7 +77,7 @@ class FixedLocalPool:
             min(capacity.count_usable_cores(), int(capacity.read_available_memory_bytes() // _MEMORY_BYTES)),
         )
 
-    def count_slots(self) -> int:
+    def get_concurrency_limit(self) -> int:
         return self._room
 
     def start_worker(self, job: EntryJob, output: Path) -> LocalWorkerProcess:

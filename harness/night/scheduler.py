@@ -36,7 +36,7 @@ from splitbrain.harness.night.process import Worker, WorkerPool, mark_interrupte
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.store.night import EntryRecord, RecordWriter
+from splitbrain.harness.store.night import EntryRecord, NightRecordWriter
 
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
@@ -62,14 +62,14 @@ _FAILED_ON_REAL_PROCESSES = "failed on real processes"
 class Scheduler:
     """The scheduler that runs a night's plan entries in worker processes.
 
-    It saves their results through a `RecordWriter`, which it closes when the night ends.
+    It saves their results through a `NightRecordWriter`, which it closes when the night ends.
     """
 
     OUT_OF_TIME = "the night's time budget ran out"
 
     def __init__(
         self,
-        writer: RecordWriter,
+        writer: NightRecordWriter,
         root: Path,
         machines: WorkerPool,
         *,
@@ -166,7 +166,7 @@ class Scheduler:
         Return whether any entry is now running.
         """
         while (
-            len(self._workers) < self._machines.count_slots()
+            len(self._workers) < self._machines.get_concurrency_limit()
             and (number := self._choose_next_entry()) is not None
         ):
             free = shutil.disk_usage(self._root).free
@@ -251,7 +251,7 @@ class Scheduler:
 
         return min(possible, key=compute_priority, default=None)
 
-    def _prioritize_simulated_entries_after_failure(self, finished: EntryRecord) -> None:
+    def _prioritize_matching_simulations(self, finished: EntryRecord) -> None:
         """If the entry `finished` failed on real processes, give priority to the matching simulated
         entries.
 
@@ -271,7 +271,7 @@ class Scheduler:
         """Wait for updates from the workers, save them, and yield the entries that have ended."""
         for number, worker in self._receive_updates():
             if worker is None:
-                self._prioritize_simulated_entries_after_failure(self.record.entries[number])
+                self._prioritize_matching_simulations(self.record.entries[number])
             self._save_after_entry_change(self.record.entries[number])
             if worker is not None:
                 worker.confirm_update_saved()
@@ -337,7 +337,7 @@ class _EntryRequirements:
     @classmethod
     def from_entry(cls, entry: EntryRecord, root: Path) -> _EntryRequirements:
         options = plan.parse_entry_options(entry, root)
-        places = frozenset(resolve.find_named_hosts(options) or ())
+        places = frozenset(resolve.list_user_specified_hosts(options) or ())
         if entry.world == SIMULATED_WORLD:
             return cls(_SWEEP_SECONDS, places)
         run = resolve.build_spec(options, entry.workload, entry.nemesis)

@@ -331,9 +331,7 @@ def main() -> None:
     job = msgspec.json.decode(orders.readline(), type=EntryJob)
     written: SimpleQueue[bytes] = SimpleQueue()
     over = threading.Event()
-    threading.Thread(
-        target=_read_confirmations_and_die_if_orphaned, args=(orders, written, over), daemon=True
-    ).start()
+    threading.Thread(target=_monitor_parent_pipe, args=(orders, written, over), daemon=True).start()
 
     def send_update(entry: EntryRecord) -> None:
         told.write(msgspec.json.encode(entry) + b"\n")
@@ -344,7 +342,7 @@ def main() -> None:
     over.set()
 
 
-def _read_confirmations_and_die_if_orphaned(
+def _monitor_parent_pipe(
     from_parent: FileIO, confirmations: SimpleQueue[bytes], finished: threading.Event
 ) -> None:
     for line in from_parent:

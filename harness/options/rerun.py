@@ -83,7 +83,7 @@ def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -
         return [*build_splitbrain_test_argv(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []
     return [
-        *_find_script_command("pytest", "pytest"),
+        *_find_console_script_command("pytest", "pytest"),
         *plugin,
         *build_parser().parse_known_args(arguments)[1],
     ]
@@ -91,10 +91,10 @@ def reconstruct_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -
 
 def build_splitbrain_test_argv() -> list[str]:
     """Return the argv prefix that invokes `splitbrain test` from the current directory."""
-    return [*_find_script_command("splitbrain", "splitbrain.harness.cli"), "test"]
+    return [*_find_console_script_command("splitbrain", "splitbrain.harness.cli"), "test"]
 
 
-def _find_script_command(name: str, module: str) -> list[str]:
+def _find_console_script_command(name: str, module: str) -> list[str]:
     """Return the shortest command that starts the console script `name` of this Python installation.
 
     If the script is not installed, the command is `python -m module`.

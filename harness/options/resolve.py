@@ -49,14 +49,14 @@ def choose_world(options: Options) -> str | None:
     elif get_option_value(options, "system") == IN_MEMORY:
         chosen = IN_MEMORY
     else:
-        missing = _find_missing_real_world_dependency()
+        missing = _find_missing_netns_dependency()
         chosen = REAL_WORLD if missing is None else SIMULATED_WORLD
     options.splitbrain_world = chosen
     return missing
 
 
 @cache
-def _find_missing_real_world_dependency() -> str | None:
+def _find_missing_netns_dependency() -> str | None:
     """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
     from splitbrain.harness import registry
 
@@ -74,7 +74,7 @@ def build_world(options: Options) -> World:
     return made
 
 
-def find_named_hosts(options: Options) -> Sequence[str] | None:
+def list_user_specified_hosts(options: Options) -> Sequence[str] | None:
     """Return the hosts or containers that the user listed, for example with `--hosts`. Raises SetupError.
 
     Return None if the user listed none.
@@ -102,7 +102,7 @@ def list_node_names(options: Options) -> list[str]:
     from splitbrain.harness.store.spec import generate_node_names
     from splitbrain.harness.worlds import SetupError
 
-    there, datacenters = find_named_hosts(options), get_option_value(options, "datacenters")
+    there, datacenters = list_user_specified_hosts(options), get_option_value(options, "datacenters")
     if (number := get_option_value(options, "nodes")) is not None:
         return generate_node_names(number * datacenters, datacenters)
     if there is None:

@@ -195,7 +195,7 @@ def _check_world_options(options: Options) -> None:
             raise WrongOption(f"--{option.name}: the {chosen.name} world does not use this option")
     if resolve.is_using_running_cluster(options) and get_option_value(options, "agent") is not None:
         raise WrongOption("--agent: the nodes run a system already, and nothing else is started there")
-    there, wanted = resolve.find_named_hosts(options), get_option_value(options, "nodes")
+    there, wanted = resolve.list_user_specified_hosts(options), get_option_value(options, "nodes")
     if (
         there is not None
         and wanted is not None

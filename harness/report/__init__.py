@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import embedded_run, formatting, pages
-from splitbrain.harness.report.run_files import Run, load, read_source_and_config_files
+from splitbrain.harness.report.run_files import StoredRun, load, read_source_and_config_files
 
 if TYPE_CHECKING:
     import numpy as np
@@ -51,7 +51,7 @@ def write(directory: Path) -> Path:
     return pages.write(directory / "report.html", render_page(load(directory)))
 
 
-def render_page(run: Run) -> str:
+def render_page(run: StoredRun) -> str:
     """Render the run's report as HTML."""
     from splitbrain.harness.report import figures
 
@@ -83,7 +83,7 @@ def render_page(run: Run) -> str:
     )
 
 
-def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
+def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the report's content as two dicts: the data for its JavaScript, and its template variables."""
     from splitbrain.harness.report import (
         cycle,
@@ -153,7 +153,7 @@ def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     return data, shown
 
 
-def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
+def _build_history_content(run: StoredRun, data: dict[str, Any]) -> dict[str, Any]:
     """Build the parts of the report that show the history.
 
     Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for

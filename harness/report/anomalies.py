@@ -72,7 +72,7 @@ wrong responses, then late ones. Any other anomaly is named by its kind, and ran
 _RANKS = {name: rank for rank, name in enumerate(_HEADLINES)}
 
 
-class NamedAnomaly(NamedTuple):
+class ClassifiedAnomaly(NamedTuple):
     """One piece of a verdict's evidence, with its headline."""
 
     verdict: Verdict
@@ -84,7 +84,7 @@ class NamedAnomaly(NamedTuple):
     rank: int
 
 
-def rank_anomalies(results: Results) -> list[NamedAnomaly]:
+def rank_anomalies(results: Results) -> list[ClassifiedAnomaly]:
     """Return the anomalies that decided the run's outcome, the most serious first."""
     validity = "allowed" if results.outcome == "allowed" else "invalid"
     deciding = [
@@ -92,16 +92,20 @@ def rank_anomalies(results: Results) -> list[NamedAnomaly]:
         for verdict in results.verdicts
         if verdict.valid == validity and (results.outcome != "invalid" or verdict.outcome == "safety")
     ]
-    return sorted((one for verdict in deciding for one in name_anomalies(verdict)), key=lambda one: one.rank)
+    return sorted(
+        (one for verdict in deciding for one in classify_anomalies(verdict)), key=lambda one: one.rank
+    )
 
 
-def name_anomalies(verdict: Verdict) -> list[NamedAnomaly]:
+def classify_anomalies(verdict: Verdict) -> list[ClassifiedAnomaly]:
     """Return the verdict's anomalies, the most serious first."""
-    named = [_name_anomaly(verdict, one) for one in verdict.evidence] or [_name_anomaly(verdict, None)]
+    named = [_classify_anomaly(verdict, one) for one in verdict.evidence] or [
+        _classify_anomaly(verdict, None)
+    ]
     return sorted(named, key=lambda one: one.rank)
 
 
-def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
+def _classify_anomaly(verdict: Verdict, evidence: Evidence | None) -> ClassifiedAnomaly:
     # Verdicts of version 0.1 have the kind only in their details.
     given = "" if evidence is None else evidence.kind or str(evidence.details.get("kind", ""))
     kind = "-".join(given.lower().split())
@@ -109,7 +113,7 @@ def _name_anomaly(verdict: Verdict, evidence: Evidence | None) -> NamedAnomaly:
         kind = "stale-update"
     entry = next((one for one in (f"{verdict.checker}/{kind}", verdict.checker) if one in _RANKS), _UNLISTED)
     by_kind = kind and f"{kind.replace('-', ' ').capitalize()} ({verdict.checker})"
-    return NamedAnomaly(verdict, evidence, kind, _HEADLINES[entry] or by_kind, _RANKS[entry])
+    return ClassifiedAnomaly(verdict, evidence, kind, _HEADLINES[entry] or by_kind, _RANKS[entry])
 
 
 def relabel_stale_compare_and_set(summary: str) -> str:

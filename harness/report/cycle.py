@@ -46,7 +46,7 @@ class _RecordedCycleStep(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Box:
+class TransactionBox:
     x: float
     y: float
     width: float
@@ -57,7 +57,7 @@ class Box:
 
 
 @dataclass(frozen=True, slots=True)
-class Arrow:
+class DependencyArrow:
     line: str
     """An SVG path."""
     head: str
@@ -86,9 +86,9 @@ class CycleStepDescription:
 class CycleDiagram:
     width: float
     height: float
-    boxes: list[Box]
+    boxes: list[TransactionBox]
     """Empty if there are too many transactions to draw."""
-    arrows: list[Arrow]
+    arrows: list[DependencyArrow]
     words: list[CycleStepDescription]
 
 
@@ -117,7 +117,9 @@ def lay_out_diagram(history: History | None, evidence: Evidence) -> CycleDiagram
         top -= _BEND
     centres = [(x - left, y - top) for x, y in centres]
     boxes = [
-        Box(x - width / 2, y - height / 2, width, height, word.name, each, f"{word.name}: {word.text}")
+        TransactionBox(
+            x - width / 2, y - height / 2, width, height, word.name, each, f"{word.name}: {word.text}"
+        )
         for (x, y), word, each in zip(centres, words, lines, strict=True)
     ]
     around = list(pairwise([*centres, centres[0]]))
@@ -186,7 +188,7 @@ def _lay_out_arrow(
     height: float,
     *,
     bend: float,
-) -> Arrow:
+) -> DependencyArrow:
     """Compute the arrow between two boxes of size `width` by `height`, centred at `one` and `other`.
 
     The arrow curves to its left by `bend` pixels, so that arrows in opposite directions do not overlap.
@@ -206,7 +208,7 @@ def _lay_out_arrow(
     back = end[0] - 10 * ux, end[1] - 10 * uy
     head = [end, (back[0] - 5 * uy, back[1] + 5 * ux), (back[0] + 5 * uy, back[1] - 5 * ux)]
     label = format_value(word.edge or "before", 12)
-    return Arrow(
+    return DependencyArrow(
         line=f"M{start[0]:.1f} {start[1]:.1f}Q{control[0]:.1f} {control[1]:.1f} {back[0]:.1f} {back[1]:.1f}",
         head=" ".join(f"{x:.1f},{y:.1f}" for x, y in head),
         x=middle[0],

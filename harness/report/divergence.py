@@ -21,7 +21,7 @@ _UPDATES = ("write", "cas", "add")
 
 
 @dataclass(frozen=True, slots=True)
-class Divergence:
+class ReplicaDivergence:
     """A key for which the replicas hold different values, and which nodes hold which value."""
 
     key: str
@@ -33,7 +33,7 @@ class Divergence:
     """The invocation and completion of the write of the newest value among the copies, if it is known."""
 
 
-def parse_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
+def parse_replica_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
     """Return the keys on which the replicas differ, as {key: {node: (value, version)}}.
 
     Return {} if the verdict does not come from a comparison of replicas.
@@ -47,8 +47,9 @@ def parse_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
 
 def find_first_divergence(
     history: History, differences: Mapping[str, Mapping[str, Any]]
-) -> Divergence | None:
-    """Return the key on which the replicas diverged first, as a `Divergence`, or None if no key differs.
+) -> ReplicaDivergence | None:
+    """Return the key on which the replicas diverged first, as a `ReplicaDivergence`, or None if no key
+    differs.
 
     `differences` is {key: {node: [value, version]}}. A key is dated by the latest write whose value one of
     the replicas holds. Keys for which that write is unknown count as the last.
@@ -87,7 +88,7 @@ def _strip_key_prefix(key: object) -> str:
     return str(key).rpartition("/")[2]
 
 
-def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writes) -> Divergence:
+def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writes) -> ReplicaDivergence:
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for node, (value, version) in copies.items():
         groups[repr((value, version))].append(node)
@@ -98,7 +99,7 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
         for value, _ in copies.values()
         if value is not None and len(found := writes.get((_strip_key_prefix(key), str(value)), ())) == 1
     ]
-    return Divergence(
+    return ReplicaDivergence(
         key=key,
         odd_nodes=tuple(node for group in others for node in group) if has_largest else (),
         text=", but ".join(

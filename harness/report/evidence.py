@@ -43,7 +43,7 @@ _MARKS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Bar:
+class OperationBar:
     """The position and size, in pixels, of the bar that represents one operation in a diagram."""
 
     x: float
@@ -58,7 +58,7 @@ class Bar:
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class TimelineRow:
     y: float
     label: str
 
@@ -75,8 +75,8 @@ class AxisBreak:
 class TimelineDiagram:
     width: float
     height: float
-    bars: list[Bar]
-    rows: list[Row]
+    bars: list[OperationBar]
+    rows: list[TimelineRow]
     breaks: list[AxisBreak]
     shades: list[FaultBand]
     omitted: int
@@ -109,9 +109,9 @@ def lay_out_diagram(
     x, breaks = _compute_event_x_coordinates(history, spans, widths)
     by_node = sorted(shown, key=lambda place: _get_node_and_process(history, place))
     names = list(dict.fromkeys(_format_row_label(history, place) for place in by_node))
-    rows = [Row(_TOP + number * _ROW + _BAR / 2, name) for number, name in enumerate(names)]
+    rows = [TimelineRow(_TOP + number * _ROW + _BAR / 2, name) for number, name in enumerate(names)]
     bars = [
-        Bar(
+        OperationBar(
             x=x[begin],
             y=_TOP + names.index(_format_row_label(history, place)) * _ROW,
             width=x[end] - x[begin],

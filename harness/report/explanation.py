@@ -22,7 +22,7 @@ from splitbrain.harness.report.findings import Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import LEADER, RoleTimeline
-from splitbrain.harness.report.run_files import Run
+from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.terminal import make_printable
 
 GROUPS_MAX = 12
@@ -80,14 +80,14 @@ def explain_run(directory: Path) -> list[str]:
     return [make_printable(sentence) for one in explanations for sentence in one.sentences]
 
 
-def list_findings(run: Run) -> list[Finding]:
+def list_findings(run: StoredRun) -> list[Finding]:
     """Return the run's first failure and its most serious one, which may be the same."""
     if run.history is None or run.results is None:
         return []
     return locate_failures(run.history, run.results, run.steps)
 
 
-def build_explanations(run: Run, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
+def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
     """Return an explanation for each of the run's `findings`."""
     if run.history is None or not findings:
         return []
@@ -126,7 +126,7 @@ class _FindingExplainer:
         self._roles = roles
 
     def explain(self, finding: Finding, title: str) -> Explanation:
-        faults = self._select_active_or_last_faults(finding)
+        faults = self._select_most_recent_faults(finding)
         context = [
             *self._describe_node_role(finding),
             *self._describe_faults(finding, faults),
@@ -147,13 +147,13 @@ class _FindingExplainer:
         if len(finding.nodes) == 1 and (role := self._roles.find_role(finding.nodes[0], finding.at)):
             yield f"At that time, {finding.nodes[0]} was {role}."
 
-    def _select_active_or_last_faults(self, finding: Finding) -> list[FaultSpan]:
+    def _select_most_recent_faults(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that were active on the finding's nodes at the time of the finding.
 
         If none was active, return only the fault on those nodes that had ended most recently, if any.
         """
-        return _select_active_or_last_spans(
-            [one for one in self._faults if _affects_nodes_of_finding(one, finding)], finding.at
+        return _select_most_recent_spans(
+            [one for one in self._faults if _is_fault_relevant_to_finding(one, finding)], finding.at
         )
 
     def _describe_faults(self, finding: Finding, faults_on_nodes: Sequence[FaultSpan]) -> Iterator[str]:
@@ -165,20 +165,20 @@ class _FindingExplainer:
         if faults_on_nodes:
             which = "In effect" if faults_on_nodes[0].is_active(at) else "The last fault before it"
             groups.append(
-                (faults_on_nodes[0].compute_seconds_outside_span(at), f"{which} on {where}", faults_on_nodes)
+                (faults_on_nodes[0].compute_distance_seconds(at), f"{which} on {where}", faults_on_nodes)
             )
         if (later := self._select_faults_in_window(finding)) and finding.is_loss:
             groups.append((0.0, "Before it was found missing", later))  # the loss may be as late as they
         elif later:
-            groups.append((later[0].compute_seconds_outside_span(at), f"Afterwards on {where}", later))
+            groups.append((later[0].compute_distance_seconds(at), f"Afterwards on {where}", later))
         # A fault elsewhere matters to the reader only if it is at least as recent.
         since = min(at, max((one.end for one in faults_on_nodes), default=0.0))
-        others = _select_active_or_last_spans(
-            [one for one in self._faults if not _affects_nodes_of_finding(one, finding)], at
+        others = _select_most_recent_spans(
+            [one for one in self._faults if not _is_fault_relevant_to_finding(one, finding)], at
         )
         if others := [one for one in others if one.end >= since]:
             which = "In effect" if others[0].is_active(at) else "The most recent fault was"
-            groups.append((others[0].compute_seconds_outside_span(at), f"{which} elsewhere", others))
+            groups.append((others[0].compute_distance_seconds(at), f"{which} elsewhere", others))
         for _, title, spans in sorted(groups, key=lambda group: group[0]):
             yield f"{title}: {self._format_spans(spans, at)}."
             yield from (one.mechanism for one in spans[:_FAULTS_MAX] if one.mechanism)
@@ -200,7 +200,7 @@ class _FindingExplainer:
             for one in self._faults
             if finding.at < one.requested <= end
             and one.end >= begin
-            and (finding.is_loss or _affects_nodes_of_finding(one, finding))
+            and (finding.is_loss or _is_fault_relevant_to_finding(one, finding))
         ]
 
     def _describe_operator_actions(self, finding: Finding, faults: Sequence[FaultSpan]) -> Iterator[str]:
@@ -216,7 +216,7 @@ class _FindingExplainer:
         ]
         if overlapping:
             yield f"Operator action at the same time: {self._format_spans(overlapping, at)}."
-        elif earlier := _select_active_or_last_spans(self._actions, at):
+        elif earlier := _select_most_recent_spans(self._actions, at):
             yield f"The last operator action before it: {self._format_spans(earlier, at)}."
         requests = (
             begun
@@ -257,26 +257,24 @@ class _FindingExplainer:
         times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
         for op in operations:
             node, at = op.node or "", op.time / 1e9
-            times[
-                node, self._roles.find_role(node, at), self._describe_active_or_next_faults(node, at)
-            ].append(at)
+            times[node, self._roles.find_role(node, at), self._describe_faults_on_node(node, at)].append(at)
         return [
             AffectedOperationGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
             for (node, role, faults), found in times.items()
         ]
 
-    def _describe_active_or_next_faults(self, node: str, at: float) -> str:
+    def _describe_faults_on_node(self, node: str, at: float) -> str:
         pending = [one for one in self._faults if node in one.nodes and one.end >= at]
         if active := [one for one in pending if one.is_active(at)]:
             return "; ".join(f"{one.text} since {format_seconds(one.begin)}" for one in active)
         return f"none; next: {pending[0].text} at {format_seconds(pending[0].begin)}" if pending else "none"
 
 
-def _affects_nodes_of_finding(span: FaultSpan, finding: Finding) -> bool:
+def _is_fault_relevant_to_finding(span: FaultSpan, finding: Finding) -> bool:
     return not finding.nodes or not span.nodes.isdisjoint(finding.nodes)
 
 
-def _select_active_or_last_spans(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:
+def _select_most_recent_spans(spans: Sequence[FaultSpan], at: float) -> list[FaultSpan]:
     """Return the spans that are active at the time `at`, the newest first.
 
     If none is active, return a list with the span that ended most recently before `at`, or an empty list.

@@ -54,7 +54,7 @@ class FaultSpan:
         """Return whether the time `at` is between the start of the fault's injection and its end."""
         return self.requested <= at <= self.end
 
-    def compute_seconds_outside_span(self, at: float) -> float:
+    def compute_distance_seconds(self, at: float) -> float:
         """Return how many seconds the time `at` lies before or after this span, or 0 if it is within it."""
         return max(self.requested - at, at - self.end, 0.0)
 

@@ -12,8 +12,16 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.anomalies import NamedAnomaly, format_broken_invariant_headline, rank_anomalies
-from splitbrain.harness.report.divergence import Divergence, find_first_divergence, parse_differences
+from splitbrain.harness.report.anomalies import (
+    ClassifiedAnomaly,
+    format_broken_invariant_headline,
+    rank_anomalies,
+)
+from splitbrain.harness.report.divergence import (
+    ReplicaDivergence,
+    find_first_divergence,
+    parse_replica_differences,
+)
 from splitbrain.harness.report.formatting import format_nodes, format_operation, format_seconds
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
@@ -60,9 +68,7 @@ def locate_failures(history: History, results: Results, steps: Sequence[Protocol
         for one in _build_anomaly_findings(operations, anomaly)
     ]
     end = max((step.at for step in steps if not step.ended), default=history.ops[-1].time / 1e9)
-    problems = [
-        one for problem in results.problems for one in _build_crash_or_invariant_findings(problem, end)
-    ]
+    problems = [one for problem in results.problems for one in _build_findings_from_problem(problem, end)]
     if any(fault.kind_definition.safety_only for fault in list_injected_faults(history)):
         times = find_unsurvivable_fault_times(history)
         problems = [
@@ -120,11 +126,11 @@ class _OperationIndex:
         return f"“{begun.f if '{' in text or len(text) > 48 else text}”{key}"
 
 
-def _build_anomaly_findings(operations: _OperationIndex, anomaly: NamedAnomaly) -> Iterator[Finding]:
+def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnomaly) -> Iterator[Finding]:
     evidence, headline = anomaly.evidence, anomaly.headline or f"A violation of {anomaly.verdict.checker}"
     if evidence is None:
         return
-    if differences := parse_differences(anomaly.verdict):
+    if differences := parse_replica_differences(anomaly.verdict):
         if evidence is anomaly.verdict.evidence[0] and (
             divergence := find_first_divergence(operations.history, differences)
         ):
@@ -149,7 +155,9 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: NamedAnomaly) 
     did = f"{node} answered {operation}" if event.type == "ok" else f"{operation} had not succeeded on {node}"
     text = f"At {format_seconds(event.time / 1e9)}, {did} {process}."
     reason = evidence.summary if event.index in evidence.operations else ""
-    finding = Finding(headline, event.time / 1e9, _list_nodes(event), text, affected=affected, reason=reason)
+    finding = Finding(
+        headline, event.time / 1e9, _get_event_nodes(event), text, affected=affected, reason=reason
+    )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
         ends = sorted((operations.find_operation(op)[1] or op for op in per_key), key=lambda op: op.index)
         phrase = "violations (of any kind, one counted per key) were in answers"
@@ -179,7 +187,7 @@ def _build_lost_write_finding(
     return Finding(
         headline,
         at,
-        _list_nodes(write),
+        _get_event_nodes(write),
         text,
         window,
         affected,
@@ -189,7 +197,7 @@ def _build_lost_write_finding(
 
 
 def _build_divergence_finding(
-    operations: _OperationIndex, headline: str, divergence: Divergence, recorded: int, count: int
+    operations: _OperationIndex, headline: str, divergence: ReplicaDivergence, recorded: int, count: int
 ) -> Finding:
     end = operations.history.ops[-1].time / 1e9
     odd = divergence.odd_nodes
@@ -216,7 +224,7 @@ def _build_divergence_finding(
     return Finding(headline, event.time / 1e9, odd, text, (event.time / 1e9, end))
 
 
-def _build_crash_or_invariant_findings(problem: ProblemRecord, end: float) -> Iterator[Finding]:
+def _build_findings_from_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:
     """Yield a `Finding` if `problem` is a node's crash or a broken invariant, and nothing for other problems.
 
     A broken invariant stops a simulated run, so its time is `end`, the time at which the run ended.
@@ -231,7 +239,7 @@ def _build_crash_or_invariant_findings(problem: ProblemRecord, end: float) -> It
         yield Finding(format_broken_invariant_headline(problem) or "A broken invariant", end, (node,), text)
 
 
-def _list_nodes(event: Op) -> tuple[str, ...]:
+def _get_event_nodes(event: Op) -> tuple[str, ...]:
     return (event.node,) if event.node else ()
 
 

@@ -11,8 +11,8 @@ from typing import Any, Literal
 
 from splitbrain.harness.history import OK, OPEN, Op
 from splitbrain.harness.report.anomalies import (
+    classify_anomalies,
     format_broken_invariant_headline,
-    name_anomalies,
     rank_anomalies,
 )
 from splitbrain.harness.store import Outcome, Results
@@ -78,7 +78,7 @@ def _choose_summary_for_headline(results: Results) -> str:
 
 def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
     if verdict.hoped:
-        violation = name_anomalies(verdict)[0].headline or "Something went wrong"
+        violation = classify_anomalies(verdict)[0].headline or "Something went wrong"
         return f"{violation}: the system does not promise otherwise"
     kept = " and ".join(map(format_model_name, verdict.models.promised if verdict.models is not None else ()))
     general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]

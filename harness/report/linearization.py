@@ -30,7 +30,7 @@ from splitbrain.harness.report.evidence import (
     BREAK_SECONDS,
     CHARACTER_WIDTH,
     AxisBreak,
-    Row,
+    TimelineRow,
     compute_row_label_width,
 )
 from splitbrain.harness.report.formatting import format_duration, format_value
@@ -83,7 +83,7 @@ class LinearizationPoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Bar:
+class LinearizationBar:
     x: float
     y: float
     width: float
@@ -99,8 +99,8 @@ class Bar:
 class LinearizationDiagram:
     width: float
     height: float
-    bars: list[Bar]
-    rows: list[Row]
+    bars: list[LinearizationBar]
+    rows: list[TimelineRow]
     breaks: list[AxisBreak]
     before: LinearizationPoint | None
     """The state before the first step that is drawn."""
@@ -182,7 +182,7 @@ class _LinearizationLayout:
             kind = "stuck" if at == self.stuck else "info" if finish is None else "ok"
             name = self.names[at][2]
             bars.append(
-                Bar(
+                LinearizationBar(
                     x[start],
                     y[name],
                     end - x[start],
@@ -197,7 +197,7 @@ class _LinearizationLayout:
             width=max(width + 4, compute_row_label_width(rows)),
             height=_LANE + len(rows) * _ROW + _STEP,
             bars=bars,
-            rows=[Row(at + _BAR / 2, name) for name, at in y.items()],
+            rows=[TimelineRow(at + _BAR / 2, name) for name, at in y.items()],
             breaks=breaks,
             before=before,
             path=" ".join(f"{dots[at]:.1f},{y[self.names[at][2]] - 2}" for at in steps),
@@ -207,10 +207,10 @@ class _LinearizationLayout:
                 for at in (*self.order, *([self.stuck] if self.stuck is not None else []))
             ],
             omitted=len(self.operations) - len(self.shown),
-            shades=lay_out_fault_bands(self._list_event_times_with_x_coordinates(x), width, faults),
+            shades=lay_out_fault_bands(self._iter_time_axis_points(x), width, faults),
         )
 
-    def _list_event_times_with_x_coordinates(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
+    def _iter_time_axis_points(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
         """Yield (time, x coordinate) for the start and end of each operation in the diagram.
 
         Yield nothing if the history has no times.
@@ -231,13 +231,13 @@ class _LinearizationLayout:
             return sorted(indices, key=lambda at: self.moments[at][0])
         start, finish = self.moments[self.stuck if self.stuck is not None else indices[-1]]
 
-        def compute_distance_to_unlinearizable_operation(index: int) -> tuple[float, float]:
+        def compute_distance_to_violation(index: int) -> tuple[float, float]:
             began, ended = self.moments[index]
             before = start[0] - ended[0] if ended is not None else 0.0
             after = began[0] - finish[0] if finish is not None else 0.0
             return max(before, after, 0.0), abs(start[0] - began[0])
 
-        nearest = sorted(indices, key=compute_distance_to_unlinearizable_operation)[:OPERATIONS_MAX]
+        nearest = sorted(indices, key=compute_distance_to_violation)[:OPERATIONS_MAX]
         return sorted(nearest, key=lambda at: self.moments[at][0])
 
     def _compute_horizontal_layout(

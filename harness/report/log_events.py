@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from splitbrain.harness.faults.timeline import list_cluster_conditions
+from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.history import History
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
@@ -47,7 +47,7 @@ def parse_role_change(line: str) -> tuple[str, int] | None:
 
 def _extract_node_kill_events(history: History) -> Iterator[ProtocolEvent]:
     dead: frozenset[str] = frozenset()
-    for condition in list_cluster_conditions(history):
+    for condition in list_cluster_fault_states(history):
         yield from (
             ProtocolEvent(condition.begin_ns / 1e9, node, ended=True)
             for node in sorted(condition.dead - dead)

@@ -85,7 +85,7 @@ class LogClock:
             return None
         is_coarse = match["fraction"] is None
         slack = _SLACK_SECONDS + is_coarse
-        for stamp in self._list_possible_times_since_run_start(match):
+        for stamp in self._iter_timestamp_interpretations(match):
             if times := sorted(self._undo_skew(stamp, slack)):
                 ordered = [one for one in times if one >= previous - slack] or times[-1:]
                 at = ordered[0]
@@ -94,7 +94,7 @@ class LogClock:
                 return LineTime(round(at, 6), is_coarse or ordered[-1] - ordered[0] > _SLACK_SECONDS)
         return None
 
-    def _list_possible_times_since_run_start(self, match: re.Match[str]) -> Iterator[float]:
+    def _iter_timestamp_interpretations(self, match: re.Match[str]) -> Iterator[float]:
         """Yield each time that the matched log timestamp could mean, in seconds since the run began.
 
         A timestamp with a time zone gives one time. A timestamp without a zone gives two, because it may be

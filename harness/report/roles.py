@@ -43,7 +43,7 @@ class RoleTimeline:
         changes = self._changes.get(node, [])
         place = bisect_right(changes, at, key=lambda step: step.at)
         if not place or not (last := changes[place - 1]).role:
-            return self._find_role_named_by_system(node, at)
+            return self._infer_role_from_reported_leaders(node, at)
         if last.role != "leader":
             return f"a {last.role}"
         elections = self._elections[self._datacenters.get(node, "")]
@@ -56,7 +56,7 @@ class RoleTimeline:
             return ""
         return LEADER if span.was_aimed_at_leader else self.find_role(span.victim, span.requested)
 
-    def _find_role_named_by_system(self, node: str, at: float) -> str:
+    def _infer_role_from_reported_leaders(self, node: str, at: float) -> str:
         active = [span for span in self._spans if span.is_active(at)]
         named = [(since, leader) for span in active for since, leader in span.leaders if since <= at]
         named += [(span.requested, span.victim) for span in active if span.was_aimed_at_leader]

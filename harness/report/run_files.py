@@ -1,7 +1,7 @@
 """Loads the files of a run's directory, tolerating those that are missing or damaged.
 
-A report matters most when the run went wrong. So an unreadable file becomes None, and `Run.warnings` explains
-why. Only a missing directory and a file from a newer release are errors.
+A report matters most when the run went wrong. So an unreadable file becomes None, and `StoredRun.warnings`
+explains why. Only a missing directory and a file from a newer release are errors.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _SETUP_MAX = timedelta(minutes=5)
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class StoredRun:
     """A stored run, loaded from its directory for the report. Missing or damaged files are left out."""
 
     directory: Path
@@ -90,7 +90,7 @@ class Run:
         return self.test.name if self.test is not None else self.directory.resolve().name
 
 
-def load(directory: Path) -> Run:
+def load(directory: Path) -> StoredRun:
     """Load all readable files of the run. Raises NotADirectoryError or NewerFormat."""
     if not directory.is_dir():
         raise NotADirectoryError(f"{directory}: no such run directory")
@@ -117,12 +117,12 @@ def load(directory: Path) -> Run:
             )
     warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_shortened_logs(directory)]
     logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural_sort_key(item[0])))
-    return Run(
+    return StoredRun(
         directory, test, history, results, _read_protocol_trace(directory, warnings), tuple(logs), warnings
     )
 
 
-def read_source_and_config_files(run: Run) -> Sequence[tuple[str, str]]:
+def read_source_and_config_files(run: StoredRun) -> Sequence[tuple[str, str]]:
     """Return (name, text) for the files that show how the system was tested.
 
     These are the sources of the adapter and workload, and the first node's configuration if it is in the

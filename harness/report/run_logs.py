@@ -7,10 +7,10 @@ from datetime import datetime, timedelta
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.report import log_events, logs
 from splitbrain.harness.report.log_times import list_skewed_periods, read_timestamp
-from splitbrain.harness.report.run_files import Run
+from splitbrain.harness.report.run_files import StoredRun
 
 
-def read_logs(run: Run, focus: float | None) -> list[logs.Log]:
+def read_logs(run: StoredRun, focus: float | None) -> list[logs.Log]:
     """Read each node's log for the report.
 
     A long log is cut to its head, its tail, and the lines around `focus`, in seconds since the run began.
@@ -31,7 +31,7 @@ def read_logs(run: Run, focus: float | None) -> list[logs.Log]:
     return found if began is None else read_logs_of_all_nodes(began)
 
 
-def _find_virtual_start_time(run: Run, found: list[logs.Log]) -> datetime | None:
+def _find_virtual_start_time(run: StoredRun, found: list[logs.Log]) -> datetime | None:
     """Return the time that the nodes' clocks showed when a simulated run began, or None if it is unknown.
 
     The store does not record this time, so it is derived from an election that appears both in the protocol

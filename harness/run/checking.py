@@ -28,7 +28,7 @@ import msgspec
 from splitbrain.harness import report, store
 from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
 from splitbrain.harness.history import History
-from splitbrain.harness.report.anomalies import name_anomalies
+from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.test import Checker
@@ -92,10 +92,10 @@ def check_history_and_decide_outcome(
     Set `safety_only` if the faults were so severe that the system need not recover. Then only safety
     violations and errors of the harness affect the outcome.
     """
-    verdicts = [check(one, history, CHECK_TIMEOUT) for one in checkers]
+    verdicts = [run_checker_with_timeout(one, history, CHECK_TIMEOUT) for one in checkers]
     problems = _drop_speed_problem_if_irrelevant(verdicts, problems, safety_only)
     verdicts = [
-        downgrade_verdict_if_explained_by_problems(one, _drop_crashes_after_evidence(problems, one, history))
+        downgrade_unreliable_verdict(one, _drop_crashes_after_evidence(problems, one, history))
         for one in verdicts
     ]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
@@ -119,7 +119,7 @@ def _drop_crashes_after_evidence(
     A crash well after the last operation in the evidence cannot have caused them, so it must not excuse the
     verdict.
     """
-    if "crash" not in _list_problem_kinds_that_void_verdict(verdict) or all(
+    if "crash" not in _list_excusing_problem_kinds(verdict) or all(
         problem.at is None for problem in problems
     ):
         return problems
@@ -159,10 +159,10 @@ def _can_slowness_explain_verdict(verdict: Verdict) -> bool:
     if verdict.valid == "unknown":
         kinds = {evidence.kind for evidence in verdict.evidence}
         return verdict.outcome == "liveness" or "majority-unserved" in kinds
-    return "speed" in _list_problem_kinds_that_void_verdict(verdict)
+    return "speed" in _list_excusing_problem_kinds(verdict)
 
 
-def _list_problem_kinds_that_void_verdict(verdict: Verdict) -> Sequence[str]:
+def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
     """Return the kinds of problem, such as "crash", that could explain the verdict's violations.
 
     If the run had such a problem, the verdict is not trusted, and becomes `unknown`.
@@ -173,7 +173,7 @@ def _list_problem_kinds_that_void_verdict(verdict: Verdict) -> Sequence[str]:
     return [*excuses, "speed"] if "crowded" in excuses or verdict.outcome == "liveness" else excuses
 
 
-def needs_normal_speed(results: Results) -> bool:
+def needs_rerun_at_normal_speed(results: Results) -> bool:
     """Return whether the run must be repeated at normal speed to get a verdict.
 
     That is so if it ran with `--speed` above 1, missed a time bound, and showed no definite failure. The
@@ -183,15 +183,13 @@ def needs_normal_speed(results: Results) -> bool:
     return "speed" in kinds and results.outcome not in store.FAILED
 
 
-def downgrade_verdict_if_explained_by_problems(
-    verdict: Verdict, problems: Sequence[Problem | ProblemRecord]
-) -> Verdict:
+def downgrade_unreliable_verdict(verdict: Verdict, problems: Sequence[Problem | ProblemRecord]) -> Verdict:
     """Change an `invalid` verdict to `unknown` if a problem of the run may have caused it.
 
     Examples of such problems are a crashed node and an overloaded machine. The changed verdict keeps its
     evidence. Any other verdict is returned unchanged.
     """
-    excuses = _list_problem_kinds_that_void_verdict(verdict)
+    excuses = _list_excusing_problem_kinds(verdict)
     for kind, reason in _EXCUSE_REASONS.items():
         if kind in excuses and any(problem.kind == kind for problem in problems):
             summary = f"This proves nothing, because {reason}: {verdict.summary}"
@@ -203,7 +201,7 @@ def decide_outcome(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> tuple[Outcome, str]:
     """Return the outcome of a run with these verdicts and problems, and the most severe reason for it."""
-    excused_from = _find_times_from_which_nodes_may_exit(verdicts, safety_only)
+    excused_from = _find_crash_exemption_times(verdicts, safety_only)
     safety_only = bool(excused_from)
     # Problems come first, because they explain a verdict that is equally severe.
     reasons: list[tuple[Outcome, str]] = [
@@ -229,7 +227,7 @@ def decide_outcome(
     return outcome, summary
 
 
-def _find_times_from_which_nodes_may_exit(verdicts: Sequence[Verdict], safety_only: bool) -> dict[str, float]:
+def _find_crash_exemption_times(verdicts: Sequence[Verdict], safety_only: bool) -> dict[str, float]:
     """Map each node to the time, in seconds, from which its exit does not count as a crash.
 
     An exit is excused after a fault that the system need not survive. The key `ANY_NODE` stands for all
@@ -262,7 +260,7 @@ def _rank_violation(verdict: Verdict) -> int:
 
     All other verdicts get the key 0.
     """
-    return name_anomalies(verdict)[0].rank if verdict.valid == "invalid" else 0
+    return classify_anomalies(verdict)[0].rank if verdict.valid == "invalid" else 0
 
 
 def check_and_write_results(
@@ -327,7 +325,7 @@ def verdict_to_outcome(verdict: Verdict) -> Outcome:
     return verdict.valid
 
 
-def check(checker: Checker, history: History, timeout: float) -> Verdict:
+def run_checker_with_timeout(checker: Checker, history: History, timeout: float) -> Verdict:
     """Run one checker on the history, and return its verdict.
 
     The verdict is `unknown` if the checker raises an exception, or takes longer than `timeout` seconds. The

@@ -12,7 +12,7 @@ from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.timeline import (
     PLANNED,
     faults,
-    is_fault,
+    is_fault_operation,
     is_fault_start,
     list_effective_faults,
     parse_fault_name,
@@ -22,7 +22,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.run.interpreter import PartialInjectionError
 from splitbrain.harness.run.leaders import LeaderPoller
-from splitbrain.harness.systems.lookups import Lookup
+from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
@@ -68,7 +68,7 @@ class FaultInjector:
         try:
             async with asyncio.timeout(timeout) as limit:
                 value = await self._package.nemesis.invoke(self._environment, operation)
-                if is_fault(operation.f) and isinstance(value, dict):
+                if is_fault_operation(operation.f) and isinstance(value, dict):
                     value = {**value, **await self._verify_injected_fault(operation.f, value)}
         except TimeoutError as error:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
@@ -76,7 +76,7 @@ class FaultInjector:
             raise InjectionError(f"not done within {timeout:g} s") from None
         if is_fault_start(operation.f):
             self._leaders.on_fault_start(parse_fault_name(operation.f))
-        elif is_fault(operation.f):
+        elif is_fault_operation(operation.f):
             self._leaders.on_fault_stop(parse_fault_name(operation.f))
             if isinstance(value, dict) and (changes := self._leaders.take_leader_changes()):
                 return {**value, "leaders": changes}
@@ -98,9 +98,7 @@ class FaultInjector:
             unverified = await self._audit.verify_fault(f, value)
         except InjectionError as error:
             self._environment.plans[:] = [(self._began if "deposed" in value else acted, f, value)]
-            raise PartialInjectionError(
-                str(error), self._collect_replay_data_for_current_operation()
-            ) from error
+            raise PartialInjectionError(str(error), self._collect_replay_data()) from error
         observed = {
             "restarted": [
                 node for node in cluster.nodes if node in started and cluster.is_process_running(node)
@@ -119,9 +117,9 @@ class FaultInjector:
         """Return the nemesis operation in progress, or None. Its value describes what it has done so far."""
         if len(self._events) % 2 == 0:
             return None
-        return Operation(self._events[-1].f, self._collect_replay_data_for_current_operation())
+        return Operation(self._events[-1].f, self._collect_replay_data())
 
-    def _collect_replay_data_for_current_operation(self) -> dict[str, Any]:
+    def _collect_replay_data(self) -> dict[str, Any]:
         """Return what a replay needs in order to repeat the nemesis operation that is in progress.
 
         The result has the operation's planned steps, and the queries that it has sent to find the leader.
@@ -129,7 +127,7 @@ class FaultInjector:
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
         return {PLANNED: plans, "lookups": self._environment.lookups.drain_recorded_lookups()}
 
-    def replay_leader_lookups(self, lookups: Sequence[Lookup]) -> None:
+    def replay_leader_lookups(self, lookups: Sequence[LeaderLookup]) -> None:
         """Replay, in the background, the queries with which the recorded run asked the nodes who the leader
         is.
 

@@ -384,7 +384,7 @@ class Interpreter:
         try:
             while True:
                 operation = await self._await_next_operation(NEMESIS)
-                self._record_completion_or_info_if_unrecordable(
+                self._record_completion_with_fallback(
                     NEMESIS, operation, await self._perform_nemesis_operation(operation)
                 )
         except Exception as failure:  # a worker must not die silently; `run` raises this
@@ -418,7 +418,7 @@ class Interpreter:
                 if client is not None and (not usable or overdue):
                     self._discard_client(thread, client)
                     client = None
-                attempt.complete(self._record_completion_or_info_if_unrecordable(thread, operation, ended))
+                attempt.complete(self._record_completion_with_fallback(thread, operation, ended))
                 if overdue:
                     return
         except Exception as failure:  # as above
@@ -443,9 +443,7 @@ class Interpreter:
         self._start_worker(thread)
         self._on_thread_freed()
 
-    def _record_completion_or_info_if_unrecordable(
-        self, thread: Thread, operation: Operation, ended: _Outcome
-    ) -> Op:
+    def _record_completion_with_fallback(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
         try:
             return self._record_completion(thread, operation, *ended)
         except UnrecordableValue as bug:

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.systems import Options, System, ask_for_leader
+from splitbrain.harness.systems import Options, System, try_fetch_leader
 from splitbrain.harness.worlds import Cluster
 
 POLL = 0.25
@@ -27,7 +27,7 @@ class LeaderPoller:
         now: Callable[[], int],
         on_bug: Callable[[str], None],
     ) -> None:
-        self._ask: Callable[[], Awaitable[str | None]] = lambda: ask_for_leader(system, cluster, options)
+        self._ask: Callable[[], Awaitable[str | None]] = lambda: try_fetch_leader(system, cluster, options)
         self._now = now
         self._on_bug = on_bug
         self._lasting: set[str] = set()

@@ -108,9 +108,7 @@ class RecoveryPhase:
         async def probe_unrecovered_nodes() -> None:
             """Repeat the workload's probe on each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.make_probe_operation())))
-            paced = gen.stagger(
-                1 / test.rate, gen.on_threads(self._make_filter_for_threads_on_nodes(silent), one)
-            )
+            paced = gen.stagger(1 / test.rate, gen.on_threads(self._make_thread_filter(silent), one))
             await self.driver.run_generator(paced, deadline=deadline, stop_when=has_recovered_after_probe)
 
         quiet = (
@@ -201,5 +199,5 @@ class RecoveryPhase:
             await asyncio.sleep(_POLL_SECONDS)
         return self.driver.now()
 
-    def _make_filter_for_threads_on_nodes(self, nodes: Set[str]) -> Callable[[Thread], bool]:
+    def _make_thread_filter(self, nodes: Set[str]) -> Callable[[Thread], bool]:
         return lambda thread: isinstance(thread, int) and self.test.get_node_of_thread(thread) in nodes

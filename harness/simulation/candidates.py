@@ -47,7 +47,7 @@ def get_script(scenario: Scenario) -> FaultScript:
     return scenario.script
 
 
-def list_first_candidates(
+def list_initial_candidate_scripts(
     base: Scenario, recorded: Sequence[RecordedStep], anomaly: tuple[float, float] | None
 ) -> list[Scenario]:
     """Return the fault scripts that the search tries first, each built from some of a failed run's faults.
@@ -67,7 +67,7 @@ def list_first_candidates(
     suspects = (until_loss, before) if is_seen_late else (before, until_loss)
 
     def build_scenario_with_faults(kept: Sequence[int]) -> Scenario:
-        window = select_steps_of_faults(steps, kept)
+        window = select_fault_steps(steps, kept)
         if window:
             ended = recorded[kept[0]].at + sum_step_delay_seconds(window[1:])
             lag = seen - ended if kept[-1] == before[-1] and not is_seen_late else 0.0
@@ -78,7 +78,7 @@ def list_first_candidates(
     windows = [build_scenario_with_faults(faults[-count:]) for count in _WINDOWS for faults in suspects]
     kinds = {parse_fault_name(steps[position].f): position for position in suspects[0]}
     alone = [build_scenario_with_faults([position]) for position in sorted(kinds.values(), reverse=True)]
-    everything = _copy_with_steps(base, select_steps_of_faults(steps, before))
+    everything = _copy_with_steps(base, select_fault_steps(steps, before))
     by_the_clock = _copy_with_steps(base, [replace(step, leader=None) for step in steps])
     tiles = [
         build_scenario_with_faults(before[max(0, end - 3) : end]) for end in range(len(before) - 2, 0, -2)
@@ -99,7 +99,7 @@ def list_first_candidates(
     return _deduplicate([*nearest, everything, *others, *tiles[:_TILES_MAX]])
 
 
-def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
+def list_script_variants(best: Scenario) -> dict[str, list[Scenario]]:
     """Return variants of the script `best`, each with one kind of change, such as fewer faults.
 
     The variants are grouped by the name of the function that generated them.
@@ -110,7 +110,7 @@ def list_variants(best: Scenario) -> dict[str, list[Scenario]]:
             _iter_variants_with_more_load,
             _iter_variants_aimed_at_leader,
             _iter_variants_with_shorter_waits,
-            _iter_variants_with_narrower_delays,
+            _iter_trigger_delay_variants,
             _iter_variants_with_kill_at_syscall,
         ),
         *(
@@ -131,7 +131,7 @@ def sum_step_delay_seconds(steps: Sequence[ScriptStep]) -> float:
     return sum(step.after + step.delay for step in steps)
 
 
-def select_steps_of_faults(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
+def select_fault_steps(steps: Sequence[ScriptStep], kept: Collection[int]) -> list[ScriptStep]:
     """Reduce a script's `steps` to those that start or stop the faults selected by `kept`.
 
     `kept` has the indices, in `steps`, of the steps that start those faults. The selected faults keep their
@@ -209,7 +209,7 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
         choices += [starts[:first] + starts[first + size :] for first in range(0, len(starts), size)]
     of_full_length = []
     for kept in sorted([[], *choices] if starts else [], key=len):
-        fewer = select_steps_of_faults(steps, kept)
+        fewer = select_fault_steps(steps, kept)
         if fewer:  # the cluster still needs its rest between two rounds
             fewer[0] = replace(fewer[0], after=max(steps[0].after, fewer[0].after))
         yield _copy_with_steps(
@@ -326,7 +326,7 @@ def _iter_variants_aimed_at_leader(best: Scenario) -> Iterator[Scenario]:
             yield _copy_with_step_changed(best, position, leader=step.victims[0])
 
 
-def _iter_variants_with_narrower_delays(best: Scenario) -> Iterator[Scenario]:
+def _iter_trigger_delay_variants(best: Scenario) -> Iterator[Scenario]:
     """Yield variants of the script `best` that change one step's delay after its triggering event.
 
     A random delay gives two variants, which draw from the lower and from the upper half of its range. A fixed

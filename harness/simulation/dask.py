@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.seeds import SeedResult, SweepPlan, make_dead_process_result, run_seed
+from splitbrain.harness.simulation.seeds import SeedResult, SweepPlan, make_worker_death_result, run_seed
 from splitbrain.harness.workers import dask
 
 _BATCH_SIZE = 16
@@ -89,7 +89,7 @@ def _run_batch(encoded: bytes) -> bytes:
                 "the process printed no error"
             ]
             done.append(
-                make_dead_process_result(*batch.work[len(done)], last_error[0], time.monotonic() - began)
+                make_worker_death_result(*batch.work[len(done)], last_error[0], time.monotonic() - began)
             )
     return msgspec.json.encode(done)
 

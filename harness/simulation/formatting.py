@@ -129,8 +129,8 @@ def format_as_pytest_test(scenario: Scenario) -> str:
         elif name_of_field in ("workload", "time_limit") or value != getattr(defaults, name_of_field):
             fields.append(f"        {name_of_field}={value!r},")
     body = "\n".join(fields)
-    return ("from splitbrain.harness.systems.lookups import Lookup\n" if scenario.lookups else "") + (
-        "from splitbrain.harness.simulation.scenario import Fault, RecordedEventFault, Scenario, simulate\n"
+    return ("from splitbrain.harness.systems.lookups import LeaderLookup\n" if scenario.lookups else "") + (
+        "from splitbrain.harness.simulation.scenario import Fault, PacketOrDiskFault, Scenario, simulate\n"
         "from splitbrain.harness.simulation.script import Invocation\n\n\n"
         f"def test_{name}() -> None:\n"
         f"    # {make_printable(scenario.failure or 'no failure')}\n"
@@ -151,8 +151,8 @@ def to_python_identifier(text: str) -> str:
 _TYPES = {
     "operations": "Invocation",
     "faults": "Fault",
-    "departures": "RecordedEventFault",
-    "lookups": "Lookup",
+    "departures": "PacketOrDiskFault",
+    "lookups": "LeaderLookup",
 }
 
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.faults.timeline import PLANNED, get_effect_time_ns, is_fault, is_fault_start
+from splitbrain.harness.faults.timeline import PLANNED, get_effect_time_ns, is_fault_operation, is_fault_start
 from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.systems.lookups import Lookup
+from splitbrain.harness.systems.lookups import LeaderLookup
 
 RecordedFault = tuple[int, str, Any]
 """A nemesis operation as (time in nanoseconds, function, resolved value)."""
@@ -60,7 +60,7 @@ def extract_faults(history: History, heal_event: int) -> tuple[list[RecordedFaul
     faults: list[RecordedFault] = []
     left_out: list[str] = []
     for begun, completed in history.nemesis:
-        if not is_fault(begun.f):
+        if not is_fault_operation(begun.f):
             continue
         if begun.index < heal_event:
             faults += _convert_to_scenario_faults(begun, completed)
@@ -86,7 +86,7 @@ def _convert_to_scenario_faults(begun: Op, completed: Op | None) -> Iterator[Rec
             yield begun.time + round(seconds * 1e9), f, value
 
 
-def extract_leader_lookups(history: History) -> list[Lookup]:
+def extract_leader_lookups(history: History) -> list[LeaderLookup]:
     """Return the recorded queries with which the nemesis asked the nodes who the leader is."""
     values = [end.value for _, end in history.nemesis if end is not None and isinstance(end.value, dict)]
-    return [Lookup(*lookup) for value in values for lookup in value.get("lookups", ())]
+    return [LeaderLookup(*lookup) for value in values for lookup in value.get("lookups", ())]

@@ -40,7 +40,9 @@ def replay(
     """
     test = scenario.build_test(world_name)
     world: World = (
-        Sim(scenario.index_event_faults()) if world_name == Sim.name else registry.create_world(world_name)
+        Sim(scenario.index_packet_and_disk_faults())
+        if world_name == Sim.name
+        else registry.create_world(world_name)
     )
     notes = []
     if world_name != Sim.name and scenario.departures:
@@ -86,7 +88,7 @@ def _run_and_check(
         started=store.format_current_time(),
         command=[*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
-    store.write_test(directory, add_metadata_to_record(record, test, world))
+    store.write_test_record(directory, add_metadata_to_record(record, test, world))
     copy_adapter_and_workload_sources(directory, test)
     problems = run_synchronously(test, world, directory, PhaseRecorder())
     history = History.read(directory / "history.jsonl")

@@ -51,12 +51,12 @@ from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
-from splitbrain.harness.systems.lookups import Lookup
+from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Script, Test
 from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
-from splitbrain.harness.worlds.sim.departures import EventFault, Kind
+from splitbrain.harness.worlds.sim.departures import IoFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 
 VERSION = 3
@@ -87,7 +87,7 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
         return parse_fault_name(self.f)
 
 
-class RecordedEventFault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class PacketOrDiskFault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A small fault that the simulator injects into one event, such as dropping a packet or delaying a disk
     sync.
 
@@ -140,8 +140,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The earliest time at which the nodes in `left_out` are restarted."""
     operations: list[Invocation] = msgspec.field(default_factory=list)
     faults: list[Fault] = msgspec.field(default_factory=list)
-    departures: list[RecordedEventFault] = msgspec.field(default_factory=list)
-    lookups: list[Lookup] = msgspec.field(default_factory=list)
+    departures: list[PacketOrDiskFault] = msgspec.field(default_factory=list)
+    lookups: list[LeaderLookup] = msgspec.field(default_factory=list)
     script: FaultScript | None = None
     """The faults to repeat while the workload generates operations at `rate`. It replaces all the lists."""
 
@@ -153,7 +153,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return ",".join(sorted(kinds)) or "none"
 
     @property
-    def real_seconds(self) -> float:
+    def wall_clock_seconds(self) -> float:
         """The length of the main phase in wall-clock seconds: `time_limit` divided by `speed`."""
         return self.time_limit / self.speed
 
@@ -215,10 +215,10 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=()),
         )
 
-    def index_event_faults(self) -> dict[tuple[str, int], EventFault]:
+    def index_packet_and_disk_faults(self) -> dict[tuple[str, int], IoFault]:
         """Return the scenario's packet and disk faults, keyed by (place, event number), for the simulator."""
         return {
-            (one.place, one.number): EventFault(one.kind, round(one.delay_ms * MILLISECOND_NS))
+            (one.place, one.number): IoFault(one.kind, round(one.delay_ms * MILLISECOND_NS))
             for one in self.departures
         }
 
@@ -226,7 +226,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     size = describe_size
     record = build_test_record
     test = build_test
-    departed = index_event_faults
+    departed = index_packet_and_disk_faults
 
 
 _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
@@ -237,7 +237,7 @@ def read(path: Path) -> Scenario:
     """Read and validate a scenario file. Raises BrokenScenario, or OSError if the file cannot be read."""
     try:
         data = read_text(path, limits.SCENARIO_SIZE).encode()
-        json_text.check_limits(path, data)
+        json_text.check_json_limits(path, data)
         _check_version(path, data)
         scenario = msgspec.json.decode(data, type=Scenario)
     except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
@@ -258,7 +258,7 @@ def validate(scenario: Scenario, path: Path) -> None:
         _check_limits(path, scenario)
     except (limits.LimitExceeded, limits.InvalidSetting) as error:
         raise BrokenScenario(str(error)) from error
-    for wrong in _find_invalid_values(scenario):
+    for wrong in _iter_value_errors(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
 
 
@@ -299,7 +299,7 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
         run_limits.check_fault_count(scenario.time_limit, None, f"{path}: time_limit")
 
 
-def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
+def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
     """Yield a message for each value that has the right type but is invalid."""
     for name, least in (("nodes", 1), ("servers", 1), ("concurrency", 1)):
         if getattr(scenario, name) < least:
@@ -320,9 +320,9 @@ def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
         if not 0 <= invocation.thread < scenario.concurrency:
             yield f"operation {number}: thread {invocation.thread} of {scenario.concurrency}"
     for number, fault in enumerate(scenario.faults):
-        yield from _find_invalid_fault(f"fault {number}", fault.f, fault.value, nodes)
+        yield from _iter_fault_errors(f"fault {number}", fault.f, fault.value, nodes)
     if scenario.script is not None:
-        yield from _find_invalid_script(scenario, scenario.script, nodes)
+        yield from _iter_script_errors(scenario, scenario.script, nodes)
     for number, departed in enumerate(scenario.departures):
         place = _PLACE.fullmatch(departed.place)
         if place is None or not {name for name in place.groups() if name} <= {*nodes}:
@@ -338,14 +338,14 @@ def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
             yield f"left_out: there is no node {name}"
 
 
-def _find_invalid_fault(place: str, f: str, value: Any, nodes: Sequence[str]) -> Iterator[str]:
+def _iter_fault_errors(place: str, f: str, value: Any, nodes: Sequence[str]) -> Iterator[str]:
     if f not in fault_values.FAULTS:
         yield f"{place}: no {f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
     elif why := fault_values.validate_fault_value(f, value, nodes):
         yield f"{place}, {f}: {why}"
 
 
-def _find_invalid_script(scenario: Scenario, script: FaultScript, nodes: Sequence[str]) -> Iterator[str]:
+def _iter_script_errors(scenario: Scenario, script: FaultScript, nodes: Sequence[str]) -> Iterator[str]:
     for name in ("operations", "faults", "departures", "lookups", "left_out", "moment"):
         if getattr(scenario, name):
             yield f"{name}: a scenario with a script cannot have it; remove one of the two"
@@ -354,7 +354,7 @@ def _find_invalid_script(scenario: Scenario, script: FaultScript, nodes: Sequenc
     if script.steps and not any(step.after for step in script.steps):
         yield "script: its steps repeat, so one of them must have an `after` of more than 0"
     for number, step in enumerate(script.steps, 1):
-        yield from _find_invalid_fault(f"step {number}", step.f, step.value, nodes)
+        yield from _iter_fault_errors(f"step {number}", step.f, step.value, nodes)
         yield from (f"step {number}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
 
 
@@ -498,7 +498,7 @@ def simulate(scenario: Scenario) -> SimulatedRun:
     """
     with disable_automatic_gc():
         return _simulate_test(
-            scenario.build_test(), scenario.build_test_record("sim"), scenario.index_event_faults()
+            scenario.build_test(), scenario.build_test_record("sim"), scenario.index_packet_and_disk_faults()
         )
 
 
@@ -512,7 +512,7 @@ def simulate_seed(record: TestRecord) -> SimulatedRun:
 
 
 def _simulate_test(
-    test: Test, record: TestRecord, departures: dict[tuple[str, int], EventFault] | None
+    test: Test, record: TestRecord, departures: dict[tuple[str, int], IoFault] | None
 ) -> SimulatedRun:
     world = Sim(departures, tells=False)
     played = _run_and_check(test, record, world)
@@ -602,7 +602,7 @@ def build_scenario_from_run(
         faults=[Fault(at_ns / 1e9, f, value) for at_ns, f, value in faults],
         lookups=[*(test.script.lookups if test.script else ()), *extract_leader_lookups(history)],
         departures=[
-            RecordedEventFault(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
+            PacketOrDiskFault(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
             for (place, number), departure in departures.items()
         ],
     )
@@ -613,4 +613,4 @@ Played = RunResult
 Simulated = SimulatedRun
 shown_by = compute_failure_signature
 spell_out = build_scenario_from_run
-Departed = RecordedEventFault
+Departed = PacketOrDiskFault

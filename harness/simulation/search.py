@@ -25,7 +25,7 @@ from typing import Protocol
 
 import msgspec
 
-from splitbrain.harness.simulation.candidates import get_script, list_variants
+from splitbrain.harness.simulation.candidates import get_script, list_script_variants
 from splitbrain.harness.simulation.scenario import Scenario
 
 REPLAY_SECONDS = 60.0
@@ -149,7 +149,7 @@ class ScriptSearch:
         self._overhead = _OVERHEAD_SECONDS
 
     def estimate_trial_seconds(self, scenario: Scenario) -> float:
-        return scenario.real_seconds + self._overhead
+        return scenario.wall_clock_seconds + self._overhead
 
     def is_best_script_reliable(self) -> bool:
         """Return whether a replay of the best script is at least 90% likely to reproduce the failure."""
@@ -184,7 +184,7 @@ class ScriptSearch:
         self.trials.append(trial)
         if candidate is not self.best:
             self._misses[candidate.family] = 0 if trial.has_symptom else self._misses[candidate.family] + 1
-        overheads = [one.seconds - one.scenario.real_seconds for one in self.trials if one.has_started]
+        overheads = [one.seconds - one.scenario.wall_clock_seconds for one in self.trials if one.has_started]
         if overheads:
             self._overhead = max(0.1, statistics.median(overheads))
         elif len(self.trials) >= _SETUP_FAILURES_MAX:
@@ -195,7 +195,7 @@ class ScriptSearch:
             self.best = best
             self._queue = dict(self._first)
             count = len(get_script(best.scenario).faults)
-            for way, variants in list_variants(best.scenario).items():
+            for way, variants in list_script_variants(best.scenario).items():
                 for place, one in enumerate(variants):
                     if one.nemesis != best.scenario.nemesis and not self._is_possible(one):
                         continue
@@ -218,7 +218,7 @@ class ScriptSearch:
         """
         failed = [one for one in self._candidates.values() if one.failures and one is not self.best]
         rivals = [one for one in dict.fromkeys([*failed, *self._queue]) if one is not self.best]
-        needed = {one: p for one in rivals if (p := self._compute_failure_rate_to_beat_best(one)) is not None}
+        needed = {one: p for one in rivals if (p := self._compute_required_failure_rate(one)) is not None}
         while True:
             undecided = [one for one, p in needed.items() if self._needs_more_trials(one, p)]
             if undecided or not needed or (self.is_best_script_reliable() and self._turn >= 2):
@@ -244,7 +244,7 @@ class ScriptSearch:
         log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
         return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
 
-    def _compute_failure_rate_to_beat_best(self, candidate: CandidateScript) -> float | None:
+    def _compute_required_failure_rate(self, candidate: CandidateScript) -> float | None:
         """Return how likely each trial of the candidate must be to fail for it to outscore the best script.
 
         Return None if that would take a higher probability or score than the search's caps allow.
@@ -252,18 +252,18 @@ class ScriptSearch:
         if self.best is None:
             return _PROBABILITY_MIN
         needed_yield = math.exp(self._compute_score(self.best) + candidate.cost)
-        needed = 1 - math.exp(-needed_yield / self._count_runs_per_replay(candidate))
+        needed = 1 - math.exp(-needed_yield / self._estimate_runs_per_replay(candidate))
         return (
             max(needed, _PROBABILITY_MIN) if needed_yield < _YIELD_MAX and needed < _PROBABILITY_MAX else None
         )
 
-    def _count_runs_per_replay(self, candidate: CandidateScript) -> float:
-        spare = max(0.0, REPLAY_SECONDS - candidate.scenario.real_seconds)
+    def _estimate_runs_per_replay(self, candidate: CandidateScript) -> float:
+        spare = max(0.0, REPLAY_SECONDS - candidate.scenario.wall_clock_seconds)
         return max(1.0, 0.5 + spare / self.estimate_trial_seconds(candidate.scenario))  # whole runs only
 
     def _estimate_failures_per_replay(self, candidate: CandidateScript) -> float:
         probability = min(candidate.failures / (candidate.runs + 1), _PROBABILITY_MAX)
-        return min(-math.log(1 - probability) * self._count_runs_per_replay(candidate), _YIELD_MAX)
+        return min(-math.log(1 - probability) * self._estimate_runs_per_replay(candidate), _YIELD_MAX)
 
     def _compute_score(self, candidate: CandidateScript) -> float:
         return math.log(self._estimate_failures_per_replay(candidate)) - candidate.cost

@@ -134,7 +134,7 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
     return SeedResultWithHistory(result, played)
 
 
-def make_dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:
+def make_worker_death_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:
     """Return a failed `SeedResult` for a seed whose simulator process died before it reported a result."""
     return _make_crash_result(workload, seed, "simulator: its process died", summary, seconds)
 

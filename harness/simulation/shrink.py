@@ -158,7 +158,7 @@ def shrink(
         _repeat_passes_until_stable(state, _ON_REAL_PROCESSES)
     else:
         _drop_steps_after_evidence(state)
-        _drop_keys_outside_evidence(state)
+        _drop_unrelated_keys(state)
         _repeat_passes_until_stable(state, _REDUCTIONS)
         state.entropies = range(ENTROPIES)
         _repeat_passes_until_stable(state, _REDUCTIONS)
@@ -211,7 +211,7 @@ def _drop_steps_after_evidence(state: Shrinker) -> None:
     )
 
 
-def _drop_keys_outside_evidence(state: Shrinker) -> None:
+def _drop_unrelated_keys(state: Shrinker) -> None:
     evidence = state.played.evidence
     if evidence is not None and evidence.key is not None:
         state.try_scenario_changes(
@@ -603,7 +603,7 @@ _REDUCTIONS: Sequence[Callable[[Shrinker], None]] = (
 _ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
     _keep_only_evidence_operations,
     _keep_operations_near_evidence,
-    _drop_keys_outside_evidence,
+    _drop_unrelated_keys,
     _shorten_idle_gaps,
     _drop_final_phases,
     _drop_faults,

@@ -29,7 +29,9 @@ def store_run(directory: Path, record: TestRecord, seed_result: SeedResultWithHi
     else:
         history, problems = played.history, played.results.problems
     with store.hold_run_lock(directory):
-        store.write_test(directory, add_metadata_to_record(record, test, registry.create_world(record.world)))
+        store.write_test_record(
+            directory, add_metadata_to_record(record, test, registry.create_world(record.world))
+        )
         copy_adapter_and_workload_sources(directory, test)
         try:
             (directory / "history.jsonl").write_bytes(b"".join(map(encode, history.ops)))

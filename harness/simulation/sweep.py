@@ -27,7 +27,7 @@ from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
 from splitbrain.harness.simulation.seeds import SeedResultWithHistory as SeedResultWithHistory
 from splitbrain.harness.simulation.seeds import SweepPlan as SweepPlan
 from splitbrain.harness.simulation.seeds import count_faults as count_faults
-from splitbrain.harness.simulation.seeds import make_dead_process_result
+from splitbrain.harness.simulation.seeds import make_worker_death_result
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.simulation.seeds import run_seed_with_history as run_seed_with_history
 from splitbrain.harness.store import Outcome
@@ -253,7 +253,7 @@ def _run_in_own_process(plan: SweepPlan, workload: str, seed: int) -> SeedResult
             return pool.submit(run_seed, plan, workload, seed).result()
         except BrokenProcessPool:
             summary = "the process crashed or was killed, and again when the seed ran alone"
-            return make_dead_process_result(workload, seed, summary, time.monotonic() - began)
+            return make_worker_death_result(workload, seed, summary, time.monotonic() - began)
 
 
 def parse_seeds(text: str) -> Sequence[int]:

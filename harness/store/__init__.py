@@ -73,11 +73,11 @@ __all__ = [
     "make_unwritable_error",
     "read",
     "read_results",
-    "read_test",
+    "read_test_record",
     "record_system_version",
     "write",
     "write_results",
-    "write_test",
+    "write_test_record",
 ]
 
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"
@@ -137,7 +137,7 @@ def hold_run_lock(directory: Path) -> Iterator[None]:
             path.unlink(missing_ok=True)
 
 
-def write_test(directory: Path, record: TestRecord) -> None:
+def write_test_record(directory: Path, record: TestRecord) -> None:
     """Write the record to the run's test.json, with secret settings redacted. Raises StoreError."""
     shown = msgspec.structs.replace(
         record,
@@ -153,7 +153,7 @@ def write_results(directory: Path, results: Results) -> None:
     write(directory / "verdicts.json", results)
 
 
-def read_test(directory: Path) -> TestRecord:
+def read_test_record(directory: Path) -> TestRecord:
     """Read test.json. Raises StoreError."""
     return read(directory / "test.json", TestRecord)
 
@@ -209,11 +209,11 @@ def format_current_time() -> str:
 def record_system_version(directory: Path, version: str) -> None:
     """Add the system's version to test.json, if that file exists. Raises StoreError."""
     try:
-        record = read_test(directory)
+        record = read_test_record(directory)
     except FileNotFoundError:
         return
     record.versions[record.system] = version
-    write_test(directory, record)
+    write_test_record(directory, record)
 
 
 def record_cluster_start_time(directory: Path, time_ns: int) -> None:
@@ -222,8 +222,8 @@ def record_cluster_start_time(directory: Path, time_ns: int) -> None:
     Do nothing if that file does not exist. Raises StoreError.
     """
     try:
-        record = read_test(directory)
+        record = read_test_record(directory)
     except FileNotFoundError:
         return
     started = datetime.fromtimestamp(time_ns / 1e9).astimezone().isoformat()
-    write_test(directory, msgspec.structs.replace(record, cluster_started=started))
+    write_test_record(directory, msgspec.structs.replace(record, cluster_started=started))

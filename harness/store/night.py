@@ -311,7 +311,7 @@ def is_running(folder: Path) -> bool:
     return file_locks.is_held(folder / "lock")
 
 
-class RecordWriter:
+class NightRecordWriter:
     """The only writer of a night's record. It holds the night's lock until it is closed."""
 
     def __init__(self, folder: Path, record: NightRecord | None = None) -> None:
@@ -348,7 +348,7 @@ class RecordWriter:
         self._file.close()
 
 
-def create_night(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> RecordWriter:
+def create_night(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> NightRecordWriter:
     """Create a new night in the store at `root`, and return the writer of its record. Raises StoreError.
 
     `hunts` has the records of the hunts that the night's plan includes. Each gets a subdirectory.
@@ -361,4 +361,4 @@ def create_night(root: Path, record: NightRecord, hunts: Sequence[NightRecord] =
         except OSError as error:
             raise store.make_unwritable_error(directory, error) from error
         store.write(directory / "night.json", hunt)
-    return RecordWriter(folder, record)
+    return NightRecordWriter(folder, record)

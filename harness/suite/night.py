@@ -19,7 +19,7 @@ from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome
 
 
-class Night:
+class PytestNightRunner:
     """The nightly test plan that a pytest session runs under `--nightly`.
 
     It starts when the first test does, and runs only the plan entries whose tests pytest has selected.
@@ -32,7 +32,7 @@ class Night:
         self._record = plan_night(config.option, None if path is None else Path(path))
         self.tests = {_format_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
-        self._record_writer: record.RecordWriter | None = None
+        self._record_writer: record.NightRecordWriter | None = None
         self._finished: Generator[EntryRecord, None, None] | None = None
         self._done: dict[tuple[str, ...], EntryRecord] = {}
 
@@ -74,7 +74,7 @@ class Night:
 class PlannedRun:
     """The value of the `splitbrain_promise` fixture under `--nightly`: one entry of the night."""
 
-    def __init__(self, night: Night, name: str, request: pytest.FixtureRequest) -> None:
+    def __init__(self, night: PytestNightRunner, name: str, request: pytest.FixtureRequest) -> None:
         self._night = night
         self._name = name
         self._request = request
@@ -109,7 +109,7 @@ class PlannedRun:
         self.run()
 
     def _fail_test(self, entry: EntryRecord, directory: Path) -> NoReturn:
-        lines = [explain_failure(store.read_test(directory), directory, store.read_results(directory))]
+        lines = [explain_failure(store.read_test_record(directory), directory, store.read_results(directory))]
         lines += [
             f"repeated: {run.outcome}: {self._night.root / run.folder}"
             for run in entry.runs

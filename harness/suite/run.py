@@ -25,7 +25,7 @@ _FAULTS_SHOWN = 4
 """The number of faults that the summary lists for each run."""
 
 
-class Promise:
+class PromiseTestRun:
     """The value of the `splitbrain_promise` fixture: one run, which `run()` performs and checks."""
 
     def __init__(
@@ -136,7 +136,11 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
 
     if record.speed != 1:  # the failure may be that of its repetition at normal speed
         with suppress(store.StoreError, FileNotFoundError):
-            record = record if store.read_test(directory).speed != 1 else copy_record_at_normal_speed(record)
+            record = (
+                record
+                if store.read_test_record(directory).speed != 1
+                else copy_record_at_normal_speed(record)
+            )
     lines = [f"{record.name}: {results.outcome}: {remove_quoted_evidence(results.summary, results.verdicts)}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
@@ -178,7 +182,7 @@ def _read_promise_text(directory: Path) -> str | None:
     from splitbrain.harness import store
 
     with suppress(store.StoreError, FileNotFoundError):
-        return store.read_test(directory).promise
+        return store.read_test_record(directory).promise
     return None
 
 
@@ -187,7 +191,7 @@ def _format_speed_factor_lines(directory: Path) -> list[str]:
     from splitbrain.harness import store
 
     with suppress(store.StoreError, FileNotFoundError):
-        if (speed := store.read_test(directory).speed) != 1:
+        if (speed := store.read_test_record(directory).speed) != 1:
             return [f"at {speed} times normal speed; all times are the cluster's"]
     return []
 

@@ -539,7 +539,7 @@ LEADER_SECONDS = 2.0
 succeed."""
 
 
-async def ask_for_leader(system: System, cluster: Cluster, options: Options) -> str | None:
+async def try_fetch_leader(system: System, cluster: Cluster, options: Options) -> str | None:
     """Ask the system for its current leader. Return None if there is none, or if the request fails or times
     out.
 
@@ -617,5 +617,5 @@ def format_log_tail(cluster: Cluster, node: str, lines: int = 15) -> str:
 # The names in earlier releases.
 unknown_bug = get_unknown_bug_error
 unknown_setting = get_unknown_setting_error
-who_leads = ask_for_leader
+who_leads = try_fetch_leader
 tail_of_log = format_log_tail

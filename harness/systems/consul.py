@@ -33,7 +33,7 @@ from splitbrain.harness.systems.proconsul import (
     compute_failure_detection_bounds,
     compute_max_leaderless_seconds,
 )
-from splitbrain.harness.systems.settings import find_invalid_setting
+from splitbrain.harness.systems.settings import find_setting_value_error
 from splitbrain.harness.worlds import Cluster
 
 _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion_mult")
@@ -141,7 +141,7 @@ class Consul(Proconsul):
         return consul_promises.build_consul_promises(options, self._get_gossip_bounds_if_known(options))
 
     def find_setup_problem(self, options: Options) -> str | None:
-        if wrong := find_invalid_setting(options, _CHOICES):
+        if wrong := find_setting_value_error(options, _CHOICES):
             return wrong
         program = tuple(options.agent or ["consul"])
         if "raft_logstore" in (options.extra or {}) and () < _read_consul_version(program) < (1, 15):

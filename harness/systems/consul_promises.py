@@ -125,7 +125,7 @@ def _build_common_promises(
 
 
 def _build_kv_workload_promises(options: Options, max_stale_seconds: float | None) -> dict[str, Promise]:
-    reads = _build_read_promise(options, max_stale_seconds)
+    reads = _build_read_mode_promise(options, max_stale_seconds)
     stale_sessions = Promise(
         "Any server answers from its own state, which only moves forward through one log. A session may miss "
         "its own writes.",
@@ -154,7 +154,7 @@ def _build_kv_workload_promises(options: Options, max_stale_seconds: float | Non
     }
 
 
-def _build_read_promise(options: Options, max_stale_seconds: float | None) -> Promise:
+def _build_read_mode_promise(options: Options, max_stale_seconds: float | None) -> Promise:
     if options.reads == "consistent":
         return Promise("Linearizable: each consistent read is confirmed with a quorum.")
     if options.reads == "stale":

@@ -139,7 +139,7 @@ class Etcd(System):
         return set()
 
     @cached_property
-    def _alternating_join_as_learner_flags(self) -> Iterator[bool]:
+    def _is_learner_cycle(self) -> Iterator[bool]:
         """An endless iterator of True, False, True, ... Each new member takes the next value, and joins as a
         learner if it is True."""
         return cycle((True, False))
@@ -300,7 +300,7 @@ class Etcd(System):
                 await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
-            member = {"peerURLs": [url], "isLearner": next(self._alternating_join_as_learner_flags)}
+            member = {"peerURLs": [url], "isLearner": next(self._is_learner_cycle)}
             while node not in await self._fetch_member_ids(cluster, others):
                 await self._try_membership_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:

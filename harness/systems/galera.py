@@ -15,7 +15,7 @@ from splitbrain.harness.systems.known import KnownResult, describe_missing_depen
 from splitbrain.harness.systems.settings import (
     CONVERGENCE_SECONDS,
     collect_setting_values,
-    find_invalid_setting,
+    find_setting_value_error,
 )
 from splitbrain.harness.worlds import Cluster
 
@@ -80,7 +80,7 @@ class Galera(System):
         return {name: replace(one, unless=_list_exemptions(options)) for name, one in promised.items()}
 
     def find_setup_problem(self, options: Options) -> str | None:
-        if wrong := find_invalid_setting(options, SETTINGS):
+        if wrong := find_setting_value_error(options, SETTINGS):
             return wrong
         return describe_missing_dependency(
             {(options.agent or ["mariadbd"])[0]: "mariadb-server galera-4"}, {"pymysql": "pymysql"}

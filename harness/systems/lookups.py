@@ -14,7 +14,7 @@ from typing import Annotated
 
 import msgspec
 
-from splitbrain.harness.systems import Options, System, ask_for_leader
+from splitbrain.harness.systems import Options, System, try_fetch_leader
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.instants import VirtualTimeLoop, await_idle
 
@@ -22,7 +22,7 @@ _OWN_INSTANT_SECONDS = 2e-9
 """The delay before a request, which gives it an instant in which no fault or client acts."""
 
 
-class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class LeaderLookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A record of one request in which the nemesis asked the system for its leader. It is stored as the JSON
     list [at, node, timeout]."""
 
@@ -42,31 +42,31 @@ class LeaderLookupRecorder:
 
     def __init__(self, now: Callable[[], int] = lambda: 0) -> None:
         self._now = now
-        self._made: list[Lookup] = []
+        self._made: list[LeaderLookup] = []
 
     async def find_leader(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
         if not isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
-            return await ask_for_leader(system, cluster, datacenter)
+            return await try_fetch_leader(system, cluster, datacenter)
         await asyncio.sleep(_OWN_INSTANT_SECONDS)
         await await_idle()
         began, place = self._now(), len(self._made)
-        self._made.append(Lookup(began / 1e9, datacenter.nodes[0]))
+        self._made.append(LeaderLookup(began / 1e9, datacenter.nodes[0]))
         try:
-            return await ask_for_leader(system, cluster, datacenter)
+            return await try_fetch_leader(system, cluster, datacenter)
         except asyncio.CancelledError:
-            self._made[place] = Lookup(began / 1e9, datacenter.nodes[0], (self._now() - began) / 1e9)
+            self._made[place] = LeaderLookup(began / 1e9, datacenter.nodes[0], (self._now() - began) / 1e9)
             raise
 
     def drain_recorded_lookups(self) -> list[list[object]]:
         """Remove and return the leader queries that were recorded since the last call.
 
-        Each query is a list of the fields of `Lookup`: [at, node, timeout].
+        Each query is a list of the fields of `LeaderLookup`: [at, node, timeout].
         """
         made, self._made = self._made, []
         return [[one.at, one.node, one.timeout] for one in made]
 
     async def replay_lookups(
-        self, recorded: Sequence[Lookup], system: System, cluster: Cluster, options: Options
+        self, recorded: Sequence[LeaderLookup], system: System, cluster: Cluster, options: Options
     ) -> None:
         """Send the recorded leader queries again at their original times, and ignore the responses."""
         for lookup in recorded:
@@ -74,4 +74,4 @@ class LeaderLookupRecorder:
             await await_idle()
             with suppress(TimeoutError):
                 async with asyncio.timeout(lookup.timeout):
-                    await ask_for_leader(system, cluster, options.restrict_to_datacenter_of(lookup.node))
+                    await try_fetch_leader(system, cluster, options.restrict_to_datacenter_of(lookup.node))

@@ -21,7 +21,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.settings import (
     find_forbidden_upgrade_change,
-    find_invalid_setting,
+    find_setting_value_error,
     list_options_before_and_after_upgrade,
 )
 
@@ -130,7 +130,9 @@ def find_setting_error(options: Options) -> str | None:
     if concern.isdigit() and int(concern) > len(options.nodes):
         return f"--setting=write_concern={concern}: there are only {len(options.nodes)} nodes"
     of_config = [name for name in options.apply_upgrade().extra or {} if name.startswith(_CONFIG)]
-    return find_invalid_setting(options, OWN) or find_forbidden_upgrade_change(options, [*OWN, *of_config])
+    return find_setting_value_error(options, OWN) or find_forbidden_upgrade_change(
+        options, [*OWN, *of_config]
+    )
 
 
 def find_flag_error(program: Sequence[str], options: Options) -> str | None:

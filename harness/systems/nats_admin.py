@@ -89,7 +89,7 @@ class NatsAdmin:
         return all(response["status"] == "ok" for response in responses)
 
     async def find_leader(self) -> str | None:
-        views = await self._fetch_replicas()
+        views = await self._fetch_replicas_by_node()
         stream = _find_workload_stream(views)
         named = [view[stream].leader for view in views.values() if stream in view and view[stream].leader]
         return max(named, key=named.count) if named else None
@@ -100,7 +100,7 @@ class NatsAdmin:
         If the node is not meant to have a replica of a stream, the leader's values are used. That way, the
         missing replica does not count as a difference between the nodes.
         """
-        views = await self._fetch_replicas()
+        views = await self._fetch_replicas_by_node()
         if node not in views:
             raise Refused(f"{node} does not report its streams")
         sizes: dict[str, tuple[str | None, int]] = {}
@@ -117,14 +117,14 @@ class NatsAdmin:
         return sizes
 
     async def can_tolerate_server_loss(self) -> bool:
-        views = await self._fetch_replicas()
+        views = await self._fetch_replicas_by_node()
         streams = {stream for view in views.values() for stream in view}
         are_redundant = all(
             _has_redundant_replicas(_find_leader_replica(views, stream)) for stream in streams
         )
         return are_redundant and await self.are_nodes_healthy(self.options.nodes)
 
-    async def _fetch_replicas(self) -> dict[str, dict[str, StreamReplica]]:
+    async def _fetch_replicas_by_node(self) -> dict[str, dict[str, StreamReplica]]:
         """Ask each running server for the state of its streams.
 
         The result is {node: {stream: replica}}. Servers that do not respond are left out.
@@ -159,7 +159,7 @@ class NatsAdmin:
                 else self._change_and_restore_replica_count(node)
             )
             return
-        stream = _find_workload_stream(await self._fetch_replicas())
+        stream = _find_workload_stream(await self._fetch_replicas_by_node())
         async with self._connect(node, is_admin=operation in ("meta-step-down", "reload")) as client:
             match operation:
                 case "stream-step-down":
@@ -181,15 +181,15 @@ class NatsAdmin:
         node is elected.
         """
 
-        async def depose_leader_unless_node_leads() -> bool:
-            views = await self._fetch_replicas()
+        async def try_elect_node() -> bool:
+            views = await self._fetch_replicas_by_node()
             leading = _find_leader_replica(views, _find_workload_stream(views))
             if node in leading.followers:
                 async with self._connect(node) as client:
                     await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
             return node not in leading.followers
 
-        await _retry_until_true(depose_leader_unless_node_leads, _HAND_OVER_SECONDS)
+        await _retry_until_true(try_elect_node, _HAND_OVER_SECONDS)
         return await self.find_leader() == node
 
     async def _relocate_replica(self, node: str) -> None:
@@ -242,11 +242,11 @@ class NatsAdmin:
         Return the stream's state as its leader reports it. An interrupted resize may have left the stream
         with fewer replicas than configured. In that case, the configured number is restored before the check.
         """
-        views = await self._fetch_replicas()
+        views = await self._fetch_replicas_by_node()
         leading = _find_leader_replica(views, _find_workload_stream(views))
         if len(leading.followers) + 1 < get_replica_count(self.options):
             await self._restore_replica_count(str(leading.leader), leading.stream)
-            leading = _find_leader_replica(await self._fetch_replicas(), leading.stream)
+            leading = _find_leader_replica(await self._fetch_replicas_by_node(), leading.stream)
         if not _has_redundant_replicas(leading) or not await self.are_nodes_healthy(leading.followers):
             raise Refused("the stream needs three or more replicas that are all current")
         return leading
@@ -255,14 +255,14 @@ class NatsAdmin:
         async with self._connect(node) as client:
             config = (await client.request(f"$JS.API.STREAM.INFO.{stream}"))["config"]
             if count < config["num_replicas"]:
-                leading = _find_leader_replica(await self._fetch_replicas(), stream)
+                leading = _find_leader_replica(await self._fetch_replicas_by_node(), stream)
                 if not _has_redundant_replicas(leading):
                     raise Refused("scaling down now could remove the current replicas")
             await client.request(f"$JS.API.STREAM.UPDATE.{stream}", {**config, "num_replicas": count})
 
     async def _await_caught_up_replicas(self, stream: str, count: int, without: str = "") -> None:
         async def has_expected_peers() -> bool:
-            leading = _find_leader_replica(await self._fetch_replicas(), stream)
+            leading = _find_leader_replica(await self._fetch_replicas_by_node(), stream)
             peers = {leading.leader, *leading.followers}
             return len(peers) == count and without not in peers and all(leading.followers.values())
 
@@ -275,7 +275,7 @@ class NatsAdmin:
 
         async def try_remove_server_via(other: str) -> bool:
             group = (await fetch_monitoring_data(self.cluster, other, "/jsz")).get("meta_cluster", {})
-            if _parse_node_name(group.get("leader", "")) != other:
+            if _convert_server_name_to_node(group.get("leader", "")) != other:
                 return False
             if all(peer["name"] != name for peer in group.get("replicas", ())):
                 return int(group["cluster_size"]) == len(others)
@@ -310,15 +310,15 @@ async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: flo
             await asyncio.sleep(0.1)
 
 
-def _parse_node_name(server: str) -> str:
+def _convert_server_name_to_node(server: str) -> str:
     return server.partition(_GENERATION)[0]
 
 
 def _parse_replica(detail: Mapping[str, Any], options: Options) -> StreamReplica:
     group = detail.get("cluster") or {}
-    leader = _parse_node_name(group.get("leader", ""))
+    leader = _convert_server_name_to_node(group.get("leader", ""))
     followers = {
-        _parse_node_name(peer["name"]): peer["current"] and not peer.get("offline")
+        _convert_server_name_to_node(peer["name"]): peer["current"] and not peer.get("offline")
         for peer in group.get("replicas") or ()
     }
     return StreamReplica(

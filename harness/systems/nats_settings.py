@@ -150,11 +150,11 @@ def render_config(options: Options, *, name: str, address: str, routes: Sequence
 
     `routes` has the addresses of the servers to connect to, and `store` is the data directory.
     """
-    settings = {key: _quote(value) for key, value in _select_server_settings(options).items()}
+    settings = {key: _quote_config_value(value) for key, value in _select_server_settings(options).items()}
     settings |= {
         key: json.dumps(value) for key, value in _build_base_settings(name, address, routes, store).items()
     }
-    return _render_block(settings, "")
+    return _render_config_block(settings, "")
 
 
 def _build_base_settings(name: str, address: str, routes: Sequence[str], store: str) -> dict[str, Any]:
@@ -180,18 +180,18 @@ def _select_server_settings(options: Options) -> dict[str, str]:
     return settings
 
 
-def _render_block(settings: Mapping[str, str], indent: str) -> str:
+def _render_config_block(settings: Mapping[str, str], indent: str) -> str:
     text = ""
     for key in dict.fromkeys(name.partition(".")[0] for name in settings):
         if key in settings:
             text += f"{indent}{key}: {settings[key]}\n"
         else:
             inner = {name[len(key) + 1 :]: settings[name] for name in settings if name.startswith(f"{key}.")}
-            text += f"{indent}{key} {{\n{_render_block(inner, indent + '  ')}{indent}}}\n"
+            text += f"{indent}{key} {{\n{_render_config_block(inner, indent + '  ')}{indent}}}\n"
     return text
 
 
-def _quote(value: str) -> str:
+def _quote_config_value(value: str) -> str:
     """Quote a value for a NATS configuration file, unless it is a number, a size such as 1MB, a boolean, a
     [list] or a {block}."""
     return value if re.fullmatch(r"-?\d+([KMGT]B?)?|true|false|[\[{].*", value) else json.dumps(value)

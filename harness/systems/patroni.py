@@ -101,7 +101,7 @@ class Patroni(postgres.Postgres):
         address, user = cluster.address(node), {"username": "postgres"}
         flags = ["encoding=UTF8", "locale=C", *postgres_settings.build_initdb_flags(options)]
         post_init = ["psql", "--no-psqlrc", f"--command={postgres_settings.build_schema_sql(options)}"]
-        if patroni_settings.has_protected_setup_files(options):
+        if patroni_settings.should_sync_pg_hba(options):
             post_init = [*_AFTER_SYNCING_HBA, *post_init]
         configuration = {
             "scope": "splitbrain",

@@ -20,7 +20,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options, postgres_search, postgres_settings
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import find_forbidden_upgrade_change, find_invalid_setting
+from splitbrain.harness.systems.settings import find_forbidden_upgrade_change, find_setting_value_error
 
 TTL = 20
 """The default lifetime of the leader's key, in seconds. Since 3.2 Patroni raises any lower value to 20."""
@@ -92,7 +92,7 @@ def get_ttl_seconds(options: Options) -> int:
     return int(text) if text.isdecimal() else TTL
 
 
-def has_protected_setup_files(options: Options) -> bool:
+def should_sync_pg_hba(options: Options) -> bool:
     return _get_lowercase_setting(options, "setup_files") == "protected"
 
 
@@ -153,7 +153,7 @@ def build_dynamic_configuration(options: Options) -> dict[str, Any]:
 def find_setting_error(options: Options, program: Sequence[str]) -> str | None:
     """Return an error message if a setting is wrong, or if the Patroni `program` would ignore it."""
     given = options.apply_upgrade().extra or {}
-    if wrong := find_invalid_setting(options, CHOICES) or find_forbidden_upgrade_change(options, given):
+    if wrong := find_setting_value_error(options, CHOICES) or find_forbidden_upgrade_change(options, given):
         return wrong
     if wrong := next(filter(None, map(_describe_unknown_setting, given)), None):
         return wrong

@@ -21,7 +21,7 @@ from collections.abc import Mapping, Sequence
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.settings import (
     find_forbidden_upgrade_change,
-    find_invalid_setting,
+    find_setting_value_error,
     list_options_before_and_after_upgrade,
 )
 
@@ -64,7 +64,7 @@ def find_setting_error(options: Options) -> str | None:
         get_setting(one, "synchronous_commit") == "mixed"
         for one in list_options_before_and_after_upgrade(options)
     )
-    return find_invalid_setting(options, SETTINGS) or find_forbidden_upgrade_change(
+    return find_setting_value_error(options, SETTINGS) or find_forbidden_upgrade_change(
         options, [*OWN, *["synchronous_commit"] * is_mixed]
     )
 

@@ -126,8 +126,8 @@ class PySyncObj(System):
         """
         return options.reads != "stale" or await self.are_all_servers_members(cluster, options)
 
-    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Client:
-        return Client(HttpClient(cluster, node, PORT), is_stale=options.reads == "stale")
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> PySyncObjClient:
+        return PySyncObjClient(HttpClient(cluster, node, PORT), is_stale=options.reads == "stale")
 
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
@@ -173,7 +173,7 @@ class PySyncObj(System):
         return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf.get("connectionRetryTime", 5.0))
 
 
-class Client(metaclass=KeepsOldNames):
+class PySyncObjClient(metaclass=KeepsOldNames):
     """A workload's client of one node. Implements `KV`, `Counting`, `UniqueIds` and one-shot transactions."""
 
     def __init__(self, http: HttpClient, is_stale: bool) -> None:

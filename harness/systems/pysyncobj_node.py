@@ -46,7 +46,7 @@ class NodeRequestFailed(Exception):
     PySyncObj's `FAIL_REASON`."""
 
 
-class Table(SyncObjConsumer):  # type: ignore[misc]
+class ReplicatedKVStore(SyncObjConsumer):  # type: ignore[misc]
     """The replicated key-value table. Its values are never mutated in place, so a shallow copy is a
     consistent snapshot."""
 
@@ -56,9 +56,9 @@ class Table(SyncObjConsumer):  # type: ignore[misc]
 
     @replicated  # type: ignore[untyped-decorator]
     def commit(self, steps: list[list[Any]]) -> list[Any]:
-        return [self.apply(*step) for step in steps]
+        return [self.apply_operation(*step) for step in steps]
 
-    def apply(self, function: str, key: str, argument: Any) -> Any:
+    def apply_operation(self, function: str, key: str, argument: Any) -> Any:
         """Apply one operation, such as a read or a write of a key, to this node's copy of the table, and
         return its result."""
         value = self.values.get(key)
@@ -94,7 +94,7 @@ class Node:
     """
 
     def __init__(self, settings: dict[str, Any], address: str, peers: list[str]) -> None:
-        self._table = Table()
+        self._table = ReplicatedKVStore()
         conf = SyncObjConf(onStateChanged=lambda _, role: log.info("became %s", _ROLES[role]), **settings)
         self._raft = SyncObj(
             _format_raft_address(address),
@@ -105,14 +105,14 @@ class Node:
 
     def commit(self, *steps: list[Any]) -> Any:
         """Apply a transaction's reads and writes as one entry of the Raft log, and return the result."""
-        return _call_and_wait(lambda callback: self._table.commit(list(steps), callback=callback))
+        return _submit_and_await_result(lambda callback: self._table.commit(list(steps), callback=callback))
 
     def local(self, *steps: list[Any]) -> list[Any]:
         """Execute reads on this node's copy of the table, without going through Raft. The results may be
         stale."""
         if not self._raft.isReady():
             raise NodeRequestFailed("MISSING_LEADER")
-        return [self._table.apply(*step) for step in steps]
+        return [self._table.apply_operation(*step) for step in steps]
 
     def status(self) -> dict[str, Any]:
         status = self._raft.getStatus()
@@ -128,7 +128,7 @@ class Node:
     def transfer(self, address: str) -> None:
         if not hasattr(self._raft, "transferLeadership"):
             raise NodeRequestFailed("REQUEST_DENIED")
-        _call_and_wait(
+        _submit_and_await_result(
             lambda callback: self._raft.transferLeadership(_format_raft_address(address), callback)
         )
 
@@ -142,7 +142,7 @@ class Node:
 
         if not is_change_applied():
             change = self._raft.addNodeToCluster if is_member else self._raft.removeNodeFromCluster
-            _call_and_wait(lambda callback: change(_format_raft_address(address), callback))
+            _submit_and_await_result(lambda callback: change(_format_raft_address(address), callback))
         self.commit()  # a node applies a change when it appends it; a later entry proves that it committed
         if not is_change_applied():
             raise NodeRequestFailed("the change was rolled back")
@@ -152,7 +152,7 @@ def _format_raft_address(address: str) -> str:
     return f"{address}:{RAFT_PORT}"
 
 
-def _call_and_wait(submit: Callable[[Callable[[Any, int], None]], None]) -> Any:
+def _submit_and_await_result(submit: Callable[[Callable[[Any, int], None]], None]) -> Any:
     """Start an asynchronous PySyncObj call with `submit(callback)`, wait for the callback, and return the
     call's result.
 

@@ -142,7 +142,7 @@ class RabbitMQ(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         replicated = "A confirmed message is with a majority, and is delivered at least once"
-        is_kept = rabbitmq_settings.does_queue_keep_all_messages(options)
+        is_kept = rabbitmq_settings.is_queue_lossless(options)
         queue = Promise(replicated, _QUORUM_QUEUES, "at-least-once", given=is_kept)
         log = Promise(replicated, _QUORUM_QUEUES, "at-least-once,consumed", given=is_kept)
         if get_setting(options, "log") == "stream":  # which leaves it to the kernel when to sync

@@ -34,8 +34,8 @@ class StreamQueueClient:
     def __init__(self, parameters: Any, is_stream: bool) -> None:
         self._parameters = parameters
         self._is_stream = is_stream
-        self._publisher = _Channel(parameters)
-        self._reader = _Channel(parameters)
+        self._publisher = _ConfirmModeChannel(parameters)
+        self._reader = _ConfirmModeChannel(parameters)
         self._is_consuming = False
         self._records: list[Record] = []
         self._marker = ""
@@ -113,10 +113,10 @@ class StreamQueueClient:
 
     def _reset_reader_channel(self) -> None:
         self._reader.close()
-        self._reader, self._is_consuming, self._records = _Channel(self._parameters), False, []
+        self._reader, self._is_consuming, self._records = _ConfirmModeChannel(self._parameters), False, []
 
 
-class _Channel:
+class _ConfirmModeChannel:
     """A connection with one channel in confirm mode. Its methods raise Indeterminate once it has closed."""
 
     def __init__(self, parameters: Any) -> None:

@@ -86,7 +86,7 @@ def build_queue_arguments(options: Options, queue_type: str) -> dict[str, Any]:
     return {"x-queue-type": "stream"} if queue_type == "stream" else {}
 
 
-def does_queue_keep_all_messages(options: Options) -> bool:
+def is_queue_lossless(options: Options) -> bool:
     """Return whether a quorum queue is sure to keep all messages.
 
     The result is False if the settings give the queue an argument that could let it discard messages.

@@ -240,7 +240,7 @@ def find_setting_error(options: Options, replicas: int) -> str | None:
             if settings.get(name, "0") not in map(str, range(replicas + 1)):
                 return f"{name} is a number of replicas, {replicas} at most, not {settings[name]!r}"
         for name, value in _select_server_settings(one).items():
-            if rejection := redis_admin.check_setting_with_server(
+            if rejection := redis_admin.find_server_setting_error(
                 tuple(get_server_command(one)), name, value
             ):
                 return rejection

@@ -94,7 +94,7 @@ def format_settings_as_flags(settings: Mapping[str, str]) -> list[str]:
 
 
 @cache
-def check_setting_with_server(program: tuple[str, ...], name: str, value: str) -> str | None:
+def find_server_setting_error(program: tuple[str, ...], name: str, value: str) -> str | None:
     """Run the server program with one setting, and return an error message if it rejects the setting.
 
     Return None otherwise. The server exits right after it has parsed its arguments, so errors that it would

@@ -34,7 +34,7 @@ from splitbrain.harness.systems.redis_topology import (
     ClusterView,
     SlotMigrator,
     fetch_cluster_view,
-    fetch_views,
+    fetch_cluster_views,
     find_member_node_name,
 )
 from splitbrain.harness.worlds import Cluster
@@ -118,7 +118,7 @@ class RedisCluster(Redis):
                     while node in self._joining:
                         await asyncio.sleep(_POLL_SECONDS)
                         await self._continue_node_replacements(
-                            cluster, await fetch_views(cluster, options.nodes)
+                            cluster, await fetch_cluster_views(cluster, options.nodes)
                         )
 
     async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
@@ -140,11 +140,11 @@ class RedisCluster(Redis):
         As a side effect, this method continues any node replacement that a fault has interrupted, as an
         operator would.
         """
-        views = await fetch_views(cluster, options.nodes)
+        views = await fetch_cluster_views(cluster, options.nodes)
         await self._continue_node_replacements(cluster, views)
         if len(views) < len(options.nodes) or self._joining:
             return False
-        self._migrations.mark_agreed_migrations_as_confirmed(list(views.values()))
+        self._migrations.update_confirmed_migrations(list(views.values()))
         for node, view in views.items():
             if len(view.members) != len(views) or not all(member.is_healthy for member in view.members):
                 return False
@@ -155,7 +155,7 @@ class RedisCluster(Redis):
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that a majority sees as the healthy master of the workload's keys."""
-        views = await fetch_views(cluster, options.nodes, LOOKUP_SECONDS)
+        views = await fetch_cluster_views(cluster, options.nodes, LOOKUP_SECONDS)
         owners = [view.find_slot_owner(SLOT) for view in views.values()]
         named = [find_member_node_name(cluster, owner) for owner in owners if owner and owner.is_healthy]
         return next((node for node in options.nodes if 2 * named.count(node) > len(options.nodes)), None)
@@ -227,7 +227,7 @@ class RedisCluster(Redis):
         others = [one for one in options.nodes if one != node]
         async with asyncio.timeout(_REMOVAL_SECONDS), self._migrations.lock:
             while node not in self._joining:
-                responses = (await fetch_views(cluster, others)).values()
+                responses = (await fetch_cluster_views(cluster, others)).values()
                 views = [view for view in responses if not self._is_shard_master(cluster, view, node)]
                 records = [
                     one
@@ -237,7 +237,7 @@ class RedisCluster(Redis):
                 ]
                 if records and 2 * len(views) > len(others):
                     self._removed.add(records[0].id)
-                    self._joining[node] = self._find_smallest_shard(views[0], records[0].id)
+                    self._joining[node] = self._find_least_replicated_shard(views[0], records[0].id)
                 else:
                     await asyncio.sleep(_POLL_SECONDS)
             self._migrations.abandon_unconfirmed_migrations()
@@ -269,7 +269,7 @@ class RedisCluster(Redis):
             for shard in self._migrations.shards
         )
 
-    def _find_smallest_shard(self, view: ClusterView, leaving: str) -> int:
+    def _find_least_replicated_shard(self, view: ClusterView, leaving: str) -> int:
         """Return the shard with the fewest replicas, identified by its first hash slot.
 
         `leaving` is the ID of a member that is not counted as a replica.

@@ -81,7 +81,7 @@ async def fetch_cluster_view(cluster: Cluster, node: str, timeout: float = TIMEO
     return ClusterView(await send_command(cluster, node, "CLUSTER", "NODES", timeout=timeout))
 
 
-async def fetch_views(
+async def fetch_cluster_views(
     cluster: Cluster, nodes: Sequence[str], timeout: float = TIMEOUT_SECONDS
 ) -> dict[str, ClusterView]:
     """Return the views of the nodes that respond."""
@@ -132,9 +132,9 @@ class SlotMigrator:
                 failures.append(str(error))
         if len(failures) == _MIGRATIONS_PER_RESHARDING:
             raise Refused(failures[-1])
-        views = await fetch_views(cluster, nodes, LOOKUP_SECONDS)
+        views = await fetch_cluster_views(cluster, nodes, LOOKUP_SECONDS)
         if len(views) == len(nodes):
-            self.mark_agreed_migrations_as_confirmed(list(views.values()))
+            self.update_confirmed_migrations(list(views.values()))
 
     async def _migrate_slot(self, cluster: Cluster, entry: str) -> None:
         """Write a few keys to an unused hash slot, and move that slot to another shard, chosen at random.
@@ -179,7 +179,7 @@ class SlotMigrator:
             others = [one for one in masters if one is not None and one not in (source, target)]
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
-    def mark_agreed_migrations_as_confirmed(self, views: Sequence[ClusterView]) -> None:
+    def update_confirmed_migrations(self, views: Sequence[ClusterView]) -> None:
         """Mark each completed slot migration as confirmed if all nodes agree on the slot's new owner.
 
         `views` must have the view of every node.

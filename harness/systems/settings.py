@@ -26,7 +26,7 @@ def collect_setting_values(options: Options, name: str, default: str) -> set[str
     }
 
 
-def find_invalid_setting(options: Options, allowed: Mapping[str, Sequence[str]]) -> str | None:
+def find_setting_value_error(options: Options, allowed: Mapping[str, Sequence[str]]) -> str | None:
     """Return an error message if a setting has a value that `allowed` does not list. Letter case is
     ignored."""
     for flag, one in zip(

@@ -138,7 +138,7 @@ class ZooKeeper(System):
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         await super().await_ready(cluster, options, timeout)
         if not options.adopted:
-            await zookeeper_jvm.create_class_archive(cluster, options, options.nodes[-1])
+            await zookeeper_jvm.create_class_data_archive(cluster, options, options.nodes[-1])
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         found = re.search(r"version: ([\d.]+)", await _fetch_status(cluster, options.nodes[0]))

@@ -60,10 +60,10 @@ def build_java_launch_script(options: Options, *arguments: str) -> str:
     arguments.
 
     If a class data sharing archive exists on the node, the script uses it to speed up the JVM's start.
-    Otherwise the script makes the JVM list the classes that it loads, so that `create_class_archive` can
+    Otherwise the script makes the JVM list the classes that it loads, so that `create_class_data_archive` can
     build the archive.
     """
-    archive = shlex.quote(str(_get_class_archive_path(options)))
+    archive = shlex.quote(str(_get_class_data_archive_path(options)))
     fallback = f"-XX:DumpLoadedClassList={_CLASS_LIST}"
     return (
         f"if [ -f {archive} ]; then sharing=-XX:SharedArchiveFile={archive}; else sharing={fallback}; fi; "
@@ -71,14 +71,14 @@ def build_java_launch_script(options: Options, *arguments: str) -> str:
     )
 
 
-async def create_class_archive(cluster: Cluster, options: Options, node: str) -> None:
+async def create_class_data_archive(cluster: Cluster, options: Options, node: str) -> None:
     """Create a JVM class data sharing archive of the classes that the node's server has loaded, to speed up
     later starts.
 
     The archive goes into the user's cache directory. Nothing happens if the archive exists already, if the
     node does not share this machine's file system, or if the JVM cannot create an archive.
     """
-    archive = _get_class_archive_path(options)
+    archive = _get_class_data_archive_path(options)
     if archive.exists() or not _list_jars(tuple(_get_java_command(options))):
         return
     with suppress(OSError):  # a read-only cache, or a timeout
@@ -149,7 +149,7 @@ def _read_setting_names(java: tuple[str, ...]) -> frozenset[str]:
     return frozenset(name.decode() for name in names)
 
 
-def _get_class_archive_path(options: Options) -> Path:
+def _get_class_data_archive_path(options: Options) -> Path:
     """Return the path of the JVM's class data sharing archive in the user's cache directory.
 
     The file's name is a hash of the Java command, and of the modification times of the JVM and the jars.

@@ -63,7 +63,7 @@ def list_trust_flag_if_required(run_trust_checks: Callable[[], object]) -> list[
     Use this only for a file that the user has just made.
     """
     try:
-        with modules.check_trust_as_in_new_process():
+        with modules.assume_fresh_import_state():
             run_trust_checks()
     except (TrustRequired, registry.UnknownName):
         return ["--trust"]

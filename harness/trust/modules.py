@@ -68,7 +68,7 @@ def locate_module(name: str) -> ModuleLocation | None:
 
 
 @contextmanager
-def check_trust_as_in_new_process() -> Iterator[None]:
+def assume_fresh_import_state() -> Iterator[None]:
     """Within the block, make the trust checks decide as they would in a newly started process.
 
     They then ignore which modules are already imported, and which directories were added to `sys.path`.
@@ -135,14 +135,14 @@ def _may_come_from_same_archive(file: Path, source: Path, found: ModuleLocation)
     if (source.parent / "test.json").exists() and (source.parent / "history.jsonl").exists():
         return True
     for directory in {Path(os.path.abspath(file)).parent, file.parent.resolve(), file.resolve().parent}:
-        if is_implicit and here in guess_archive_extraction_directories(directory):
+        if is_implicit and here in guess_archive_roots(directory):
             return True
         if directory.is_relative_to(package) and (root == here or source.is_relative_to(directory)):
             return True
     return False
 
 
-def guess_archive_extraction_directories(directory: Path) -> list[Path]:
+def guess_archive_roots(directory: Path) -> list[Path]:
     """Guess the root directories of the archive from which the files in `directory` may have been unpacked.
 
     The first candidate is `directory` itself. If it holds a stored run or night, its parent is a candidate

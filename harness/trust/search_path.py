@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from splitbrain.harness import registry
-from splitbrain.harness.trust.modules import guess_archive_extraction_directories
+from splitbrain.harness.trust.modules import guess_archive_roots
 
 
 def list_search_directories(file: Path) -> list[Path]:
@@ -18,7 +18,7 @@ def list_search_directories(file: Path) -> list[Path]:
     """
     path = file.resolve()
     directory = path if path.is_dir() else path.parent
-    around = guess_archive_extraction_directories(directory)
+    around = guess_archive_roots(directory)
     # A project keeps its modules next to its store and to a sweep's failures.
     is_in_project = len(around) > 2 or directory.name == "failures"
     return [*around, around[-1].parent] if is_in_project else around

@@ -105,7 +105,7 @@ def die_with_parent() -> None:
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
 
 
-def resume_when_parent_exits() -> None:
+def send_sigcont_on_parent_exit() -> None:
     """Have the kernel send SIGCONT to this process when the parent thread that started it exits."""
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGCONT))
 

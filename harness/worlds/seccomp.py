@@ -2,7 +2,8 @@
 
 A filter maps system call numbers to rules. A rule is a classic BPF program that ends in an action:
 
-    install_filter(assemble_filter({WRITE: build_argument_above_rule(0, 2, build_return_rule(NOTIFY))}))
+    rule = build_argument_greater_than_rule(0, 2, build_return_rule(NOTIFY))
+    install_filter(assemble_filter({WRITE: rule}))
 
 A filter applies to the calling thread and all that it starts, and cannot be removed. A process may have
 several. If they disagree about a call, NOTIFY wins over TRACE, and TRACE over ALLOW.
@@ -48,18 +49,18 @@ def build_argument_equals_rule(index: int, value: int, rule: bytes, mask: int = 
     way.
     """
     return (
-        _load_argument(index)
+        _encode_argument_load(index)
         + _encode_instruction(_AND, mask)
         + _build_conditional_jump(_JUMP_EQUAL, value, rule)
     )
 
 
-def build_argument_above_rule(index: int, value: int, rule: bytes) -> bytes:
+def build_argument_greater_than_rule(index: int, value: int, rule: bytes) -> bytes:
     """Return a seccomp rule that runs `rule` if the system call's argument number `index` exceeds `value`.
 
     Only the argument's low 32 bits are compared, as an unsigned number.
     """
-    return _load_argument(index) + _build_conditional_jump(_JUMP_ABOVE, value, rule)
+    return _encode_argument_load(index) + _build_conditional_jump(_JUMP_ABOVE, value, rule)
 
 
 def build_null_argument_rule(index: int, rule: bytes) -> bytes:
@@ -120,7 +121,7 @@ def _encode_instruction(code: int, operand: int, skip_if_true: int = 0, skip_if_
     return _INSTRUCTION.pack(code, skip_if_true, skip_if_false, operand)
 
 
-def _load_argument(index: int) -> bytes:
+def _encode_argument_load(index: int) -> bytes:
     return _encode_instruction(_LOAD, _ARGUMENTS_OFFSET + 8 * index)
 
 

@@ -39,7 +39,7 @@ PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
 
-class _ConsulRuleTypeAndFieldName(NamedTuple):
+class _GoRuleStructNames(NamedTuple):
     """The names of Consul's Go struct for one kind of rule (`kind`) and of that struct's name field (`name`).
 
     Consul's error messages print both, and proconsul reproduces those messages.
@@ -49,14 +49,14 @@ class _ConsulRuleTypeAndFieldName(NamedTuple):
     name: str
 
 
-_NAMED: Mapping[NamedResource, _ConsulRuleTypeAndFieldName] = {
-    "agent": _ConsulRuleTypeAndFieldName("AgentRule", "Node"),
-    "key": _ConsulRuleTypeAndFieldName("KeyRule", "Prefix"),
-    "node": _ConsulRuleTypeAndFieldName("NodeRule", "Name"),
-    "service": _ConsulRuleTypeAndFieldName("ServiceRule", "Name"),
-    "session": _ConsulRuleTypeAndFieldName("SessionRule", "Node"),
-    "event": _ConsulRuleTypeAndFieldName("EventRule", "Event"),
-    "query": _ConsulRuleTypeAndFieldName("PreparedQueryRule", "Prefix"),
+_NAMED: Mapping[NamedResource, _GoRuleStructNames] = {
+    "agent": _GoRuleStructNames("AgentRule", "Node"),
+    "key": _GoRuleStructNames("KeyRule", "Prefix"),
+    "node": _GoRuleStructNames("NodeRule", "Name"),
+    "service": _GoRuleStructNames("ServiceRule", "Name"),
+    "session": _GoRuleStructNames("SessionRule", "Node"),
+    "event": _GoRuleStructNames("EventRule", "Event"),
+    "query": _GoRuleStructNames("PreparedQueryRule", "Prefix"),
 }
 _ENTERPRISE = ("key", "node", "service")
 

@@ -57,7 +57,7 @@ class KeepsRoutingToDeadServer(Agent):
         alive = self.wan.get_server_list
         pinned: dict[str, ServerList] = {}
 
-        def get_never_changing_server_list(datacenter: str) -> ServerList | None:
+        def get_pinned_server_list(datacenter: str) -> ServerList | None:
             there = alive(datacenter)
             if (
                 datacenter not in pinned
@@ -68,7 +68,7 @@ class KeepsRoutingToDeadServer(Agent):
                 pinned[datacenter].update([first])
             return pinned.get(datacenter, there)
 
-        self.wan.get_server_list = get_never_changing_server_list  # type: ignore[method-assign]
+        self.wan.get_server_list = get_pinned_server_list  # type: ignore[method-assign]
 
 
 class OvercorrectsNetworkCoordinate(Gossip):

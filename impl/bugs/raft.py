@@ -317,7 +317,7 @@ class KeepsLeaseDuringLeaderTransfer(Raft):
 class ReadsWithoutQuorumRound(Raft):
     """Bug 44. The leader confirms a read without a quorum round."""
 
-    def _find_confirmed_round(self) -> int:
+    def _find_last_confirmed_heartbeat_round(self) -> int:
         return self._round
 
 

@@ -80,7 +80,7 @@ def resolve_id(client: Client, kind: str, arguments: Arguments) -> str:
     return call_with_error_prefix(f"Error determining {kind} ID", look_up_id)
 
 
-def make_delete_command(kind: str) -> Callable[[Arguments], None]:
+def make_delete_handler(kind: str) -> Callable[[Arguments], None]:
     """Return the function that implements the command `acl policy delete` or `acl role delete`.
 
     `kind` is "policy" or "role".
@@ -211,7 +211,7 @@ def format_links_and_identities(token_or_role: Mapping[str, Any]) -> Iterator[st
             yield f"   {one['NodeName']} (Datacenter: {one['Datacenter']})"
 
 
-def format_time(text: str) -> str:
+def format_go_timestamp(text: str) -> str:
     """Convert an RFC 3339 timestamp to Go's default format, such as `2024-01-02 15:04:05 +0000 UTC`."""
     found = re.fullmatch(r"(.{19})(\.\d+)?(Z|.\d\d:\d\d)", text)
     if found is None:

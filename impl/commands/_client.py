@@ -146,7 +146,7 @@ class Client:
         **query: Any,
     ) -> AgentResponse:
         """Send a request, and return the complete response. Raises ErrorResponse or NoResponse."""
-        response = self.send_and_stream_response(method, path, body, timeout, **query)
+        response = self.open_response_stream(method, path, body, timeout, **query)
         try:
             return AgentResponse(response.headers, response.read())
         except (OSError, http.client.HTTPException) as error:
@@ -154,7 +154,7 @@ class Client:
         finally:
             response.close()
 
-    def send_and_stream_response(
+    def open_response_stream(
         self,
         method: str,
         path: str,

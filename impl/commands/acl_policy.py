@@ -137,7 +137,7 @@ COMMANDS = (
     Command(
         "acl policy delete",
         "Delete an ACL policy",
-        acl.make_delete_command("policy"),
+        acl.make_delete_handler("policy"),
         flags=(ID, NAME, *HTTP_FLAGS),
     ),
     Command(

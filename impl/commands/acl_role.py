@@ -144,7 +144,7 @@ COMMANDS = (
     Command(
         "acl role delete",
         "Delete an ACL role",
-        acl.make_delete_command("role"),
+        acl.make_delete_handler("role"),
         flags=(ID, NAME, *HTTP_FLAGS),
     ),
     Command(

@@ -20,9 +20,9 @@ def format_token(token: Mapping[str, Any], with_metadata: bool) -> Iterator[str]
     yield f"SecretID:         {token['SecretID']}"
     yield f"Description:      {token['Description']}"
     yield f"Local:            {str(token['Local']).lower()}"
-    yield f"Create Time:      {acl.format_time(token['CreateTime'])}"
+    yield f"Create Time:      {acl.format_go_timestamp(token['CreateTime'])}"
     if token.get("ExpirationTime"):
-        yield f"Expiration Time:  {acl.format_time(token['ExpirationTime'])}"
+        yield f"Expiration Time:  {acl.format_go_timestamp(token['ExpirationTime'])}"
     if with_metadata:
         yield from acl.format_hash_and_indexes(token, 18)
     yield from acl.format_links_and_identities(token)

@@ -56,7 +56,7 @@ def _format_member_table(members: Sequence[Mapping[str, Any]]) -> str:
         segment = "<all>" if kind == "server" else "<default>"
         rows.append(
             (
-                *_format_common_columns(member),
+                *_format_name_address_status(member),
                 kind,
                 build.partition(":")[0],
                 protocol,
@@ -72,11 +72,11 @@ def _format_detailed_member_table(members: Sequence[Mapping[str, Any]]) -> str:
     rows = [("Node", "Address", "Status", "Tags")]
     for member in members:
         tags = ",".join(f"{name}={value}" for name, value in sorted(member["Tags"].items()))
-        rows.append((*_format_common_columns(member), tags))
+        rows.append((*_format_name_address_status(member), tags))
     return format_table(rows)
 
 
-def _format_common_columns(member: Mapping[str, Any]) -> tuple[str, str, str]:
+def _format_name_address_status(member: Mapping[str, Any]) -> tuple[str, str, str]:
     host = f"[{member['Addr']}]" if ":" in member["Addr"] else member["Addr"]
     return member["Name"], f"{host}:{member['Port']}", STATUS[member["Status"]]
 

@@ -16,9 +16,7 @@ def _stream_agent_logs(arguments: Arguments) -> int:
     as_json = "" if arguments["log-json"] else None
     query = {"loglevel": arguments["log-level"], "logjson": as_json}
     try:
-        with Client(arguments).send_and_stream_response(
-            "GET", "/v1/agent/monitor", timeout=None, **query
-        ) as log:
+        with Client(arguments).open_response_stream("GET", "/v1/agent/monitor", timeout=None, **query) as log:
             for line in log:
                 print_line(line.rstrip(b"\n"))
     except KeyboardInterrupt:

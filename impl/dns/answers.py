@@ -46,7 +46,7 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Node, ServiceInstance
 from splitbrain.impl.features.query.execution import ExecutePreparedQuery, ExecutionParameters
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.http.backend import Tokens
+from splitbrain.impl.http.backend import AgentTokenStore
 from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerRequest
 from splitbrain.impl.server.routing import NO_PATH
 from splitbrain.impl.state import Query
@@ -82,14 +82,14 @@ TEXTS_BYTES_MAX = 4096
 log = logging.getLogger("agent.dns")
 
 
-class Agent(Protocol):
+class DnsBackend(Protocol):
     """The part of an agent that the DNS server uses."""
 
     @property
     def config(self) -> AgentConfig: ...
 
     @property
-    def tokens(self) -> Tokens: ...
+    def tokens(self) -> AgentTokenStore: ...
 
     async def send_request(
         self, request: Query[Result] | ServerRequest[Result], options: Options
@@ -117,7 +117,7 @@ class NoSuchName(Exception):
 
 
 async def answer_dns_query(
-    agent: Agent, randomness: random.Random, wire: bytes, *, client: str, is_tcp: bool
+    agent: DnsBackend, randomness: random.Random, wire: bytes, *, client: str, is_tcp: bool
 ) -> bytes | None:
     """Return the encoded response to the DNS message `wire`, or None if the message should be ignored.
 
@@ -216,7 +216,9 @@ def _group_rrsets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
 class _DnsLookup:
     """The lookup of one DNS question in the catalog."""
 
-    def __init__(self, agent: Agent, source: random.Random, client: str, name: Name, kind: RdataType) -> None:
+    def __init__(
+        self, agent: DnsBackend, source: random.Random, client: str, name: Name, kind: RdataType
+    ) -> None:
         self._agent = agent
         self._random = source
         self._client = client
@@ -300,7 +302,7 @@ class _DnsLookup:
         if datacenter:
             self._datacenter = datacenter[0]
 
-    async def _run_stale_query(self, query: Query[Result] | ServerRequest[Result]) -> Result:
+    async def _query_allowing_stale_reads(self, query: Query[Result] | ServerRequest[Result]) -> Result:
         """Run `query` in the "stale" consistency mode, so that names resolve even if there is no leader.
 
         Raises NoSuchName for an unknown datacenter.
@@ -324,7 +326,7 @@ class _DnsLookup:
     async def _look_up_service(self, service: str, tag: str) -> Sequence[AnswerRecords]:
         instances = [
             one
-            for one in await self._run_stale_query(catalog.ListInstances(service))
+            for one in await self._query_allowing_stale_reads(catalog.ListInstances(service))
             if (not tag or tag in {own.lower() for own in one.service.tags}) and self._is_healthy(one)
         ]
         if not instances:
@@ -343,7 +345,7 @@ class _DnsLookup:
             limit=INSTANCES_MAX,
         )
         found = (
-            await self._run_stale_query(
+            await self._query_allowing_stale_reads(
                 ExecutePreparedQuery(asked, Options(consistency="stale", token=self._agent.tokens.default))
             )
         ).result
@@ -393,7 +395,7 @@ class _DnsLookup:
         return AnswerRecords(Record(self._name, ttl, data), known)
 
     async def _look_up_name_servers(self) -> Sequence[AnswerRecords]:
-        instances = list(await self._run_stale_query(catalog.ListInstances(catalog.SERVERS)))
+        instances = list(await self._query_allowing_stale_reads(catalog.ListInstances(catalog.SERVERS)))
         self._random.shuffle(instances)
         found = []
         for one in instances[:NAME_SERVERS_MAX]:
@@ -408,7 +410,7 @@ class _DnsLookup:
     # --- Nodes and addresses
 
     async def _look_up_node(self, name: str) -> Sequence[AnswerRecords]:
-        on_node = await self._run_stale_query(catalog.GetNodeWithServicesAndChecks(name))
+        on_node = await self._query_allowing_stale_reads(catalog.GetNodeWithServicesAndChecks(name))
         if on_node is None:
             raise NoSuchName
         found: list[AnswerRecords] = []
@@ -451,7 +453,7 @@ class _DnsLookup:
             ip = dns.reversename.to_address(self._name)
         except (dns.exception.DNSException, ValueError):
             raise NoSuchName from None
-        there = await self._run_stale_query(catalog.FindAddressOwner(ip))
+        there = await self._query_allowing_stale_reads(catalog.FindAddressOwner(ip))
         name = None if there is None else self._make_qualified_name(there.name, there.kind)
         if name is None:
             raise NoSuchName

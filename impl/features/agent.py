@@ -11,8 +11,8 @@ from typing import Any
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.gossip import Member
-from splitbrain.impl.http.exchange import Exchange, Route
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.version import VERSION
@@ -20,7 +20,7 @@ from splitbrain.impl.version import VERSION
 STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
 
 
-async def _get_agent_info(exchange: Exchange) -> Response:
+async def _get_agent_info(exchange: HttpExchange) -> Response:
     """Return the agent's configuration, member record and statistics."""
     config = exchange.agent.config
     return exchange.respond_with_json(
@@ -52,7 +52,7 @@ async def _get_agent_info(exchange: Exchange) -> Response:
     )
 
 
-async def _list_members(exchange: Exchange) -> Response:
+async def _list_members(exchange: HttpExchange) -> Response:
     """List the members of the LAN pool, or with `?wan` those of the WAN pool."""
     agent, authority = exchange.agent, await exchange.resolve_token()
     members = agent.list_members()
@@ -65,24 +65,24 @@ async def _list_members(exchange: Exchange) -> Response:
     )
 
 
-async def _get_host_info(exchange: Exchange) -> Response:
+async def _get_host_info(exchange: HttpExchange) -> Response:
     """Return host information. Only the name is reported, because the agent does not inspect the machine."""
     return exchange.respond_with_json(
         {"Host": {"hostname": exchange.agent.config.node_name}, "CollectionTime": 0}
     )
 
 
-async def _get_version(exchange: Exchange) -> Response:
+async def _get_version(exchange: HttpExchange) -> Response:
     return exchange.respond_with_json({"SHA": "", "BuildDate": "", "HumanVersion": VERSION, "FIPS": ""})
 
 
-async def _join_cluster(exchange: Exchange) -> Response:
+async def _join_cluster(exchange: HttpExchange) -> Response:
     """Make this agent join a cluster by contacting the agent whose address is in the URL path."""
-    await exchange.agent.join([parse_key(exchange.path)], wan="wan" in exchange.parameters)
+    await exchange.agent.join([decode_url_path(exchange.path)], wan="wan" in exchange.parameters)
     return Response(200)
 
 
-async def _reload_config(exchange: Exchange) -> Response:
+async def _reload_config(exchange: HttpExchange) -> Response:
     """Reload the configuration, and wait briefly for changed services and checks to reach the catalog.
 
     The response lists the changed settings that need a restart. Consul's response has no such list.
@@ -92,7 +92,7 @@ async def _reload_config(exchange: Exchange) -> Response:
     return exchange.respond_with_json({"AfterRestart": waiting})
 
 
-async def _leave_cluster(exchange: Exchange) -> Response:
+async def _leave_cluster(exchange: HttpExchange) -> Response:
     """Make this agent leave the cluster gracefully and stop.
 
     The response is sent as soon as the leave has been broadcast, because a stopped agent could not respond.
@@ -101,10 +101,10 @@ async def _leave_cluster(exchange: Exchange) -> Response:
     return Response(200)
 
 
-async def _force_leave(exchange: Exchange) -> Response:
+async def _force_leave(exchange: HttpExchange) -> Response:
     """Change the gossip status of a failed member to "left". The URL path gives the member's name."""
     parameters = exchange.parameters
-    exchange.agent.force_leave(parse_key(exchange.path), "prune" in parameters, wan="wan" in parameters)
+    exchange.agent.force_leave(decode_url_path(exchange.path), "prune" in parameters, wan="wan" in parameters)
     return Response(200)
 
 

@@ -12,10 +12,10 @@ import msgspec
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.durations import format_duration, parse_duration
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.parameters import parse_unsigned
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
+from splitbrain.impl.state import Command, Query, Store, TableSchema, Unsigned
 
 MILLISECOND_NS = 1_000_000
 SECOND_NS = 1000 * MILLISECOND_NS
@@ -43,7 +43,7 @@ class ClusterSettings(msgspec.Struct, frozen=True):
     modify_index: int = 0
 
 
-CLUSTER = Schema("cluster", ClusterSettings, lambda row: "")
+CLUSTER = TableSchema("cluster", ClusterSettings, lambda row: "")
 
 
 def get_cluster_settings(store: Store) -> ClusterSettings:
@@ -113,7 +113,7 @@ class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
 
-async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
+async def _handle_autopilot_config_request(exchange: HttpExchange) -> Response:
     if exchange.method == "GET":
         row = (await exchange.send_request(GetClusterSettings())).result
         autopilot = row.autopilot

@@ -27,19 +27,17 @@ def compute_content_hash(shown: Mapping[str, Any]) -> str:
         "Tags": list(shown["Tags"]),
         "Meta": dict(shown["Meta"]),
         "Port": shown["Port"],
-        "TaggedAddresses": {name: _GoStructToHash("ServiceAddress", one) for name, one in addresses.items()},
-        "Weights": _GoStructToHash("AgentWeights", shown["Weights"]),
+        "TaggedAddresses": {name: _GoStruct("ServiceAddress", one) for name, one in addresses.items()},
+        "Weights": _GoStruct("AgentWeights", shown["Weights"]),
         "EnableTagOverride": shown["EnableTagOverride"],
         # A nil pointer hashes as the number 0.
-        "Connect": _GoStructToHash("AgentServiceConnect", {"Native": True, "SidecarService": 0})
-        if native
-        else 0,
+        "Connect": _GoStruct("AgentServiceConnect", {"Native": True, "SidecarService": 0}) if native else 0,
         "Proxy": json.dumps(shown["Proxy"], sort_keys=True) if shown.get("Proxy") else 0,
     }
-    return f"{_hash_value(_GoStructToHash('AgentService', fields)):x}"
+    return f"{_hash_value(_GoStruct('AgentService', fields)):x}"
 
 
-class _GoStructToHash:
+class _GoStruct:
     def __init__(self, name: str, fields: Mapping[str, Any]) -> None:
         self.name = name
         self.fields = fields
@@ -59,13 +57,13 @@ def _hash_value(value: Any) -> int:
                 hashed = _combine_ordered_hashes(hashed, _hash_value(one))
             return hashed
         case dict():
-            return _combine_unordered_hashes(value.items())
-        case _GoStructToHash():
-            return _hash_value(value.name) ^ _combine_unordered_hashes(value.fields.items())
+            return _hash_unordered_items(value.items())
+        case _GoStruct():
+            return _hash_value(value.name) ^ _hash_unordered_items(value.fields.items())
     raise TypeError(f"cannot hash {value!r}")
 
 
-def _combine_unordered_hashes(items: Iterable[tuple[str, Any]]) -> int:
+def _hash_unordered_items(items: Iterable[tuple[str, Any]]) -> int:
     hashed = 0
     for name, value in items:
         hashed ^= _combine_ordered_hashes(_hash_value(name), _hash_value(value))

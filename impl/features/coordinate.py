@@ -27,8 +27,8 @@ from splitbrain.impl.features.near import PLACES, GetDistances
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http import body
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.records import NodeCoordinate
@@ -156,7 +156,7 @@ def _coordinate_to_json(row: NodeCoordinate) -> dict[str, Any]:
     return {"Node": row.node, "Segment": "", "Coord": row.coordinate}
 
 
-async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
+async def _list_datacenter_coordinates(exchange: HttpExchange) -> Response:
     found = (await exchange.send_request(ListWanCoordinates(), non_blocking=True)).result
     return exchange.respond_with_json(
         [
@@ -170,7 +170,7 @@ async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
     )
 
 
-async def _list_node_coordinates(exchange: Exchange) -> Response:
+async def _list_node_coordinates(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(ListCoordinates())
     return await exchange.respond_with_list(
         reply.result if _is_request_for_default_segment(exchange) else [],
@@ -179,8 +179,8 @@ async def _list_node_coordinates(exchange: Exchange) -> Response:
     )
 
 
-async def _get_node_coordinate(exchange: Exchange) -> Response:
-    name = parse_key(exchange.path)
+async def _get_node_coordinate(exchange: HttpExchange) -> Response:
+    name = decode_url_path(exchange.path)
     reply = await exchange.send_request(GetCoordinate(name))
     if reply.result is None or not _is_request_for_default_segment(exchange):
         return Response(404, make_query_headers(reply))
@@ -189,12 +189,12 @@ async def _get_node_coordinate(exchange: Exchange) -> Response:
     )
 
 
-def _is_request_for_default_segment(exchange: Exchange) -> bool:
+def _is_request_for_default_segment(exchange: HttpExchange) -> bool:
     """Return whether the request is for the default network segment, which is the only one."""
     return not exchange.parameters.get("segment")
 
 
-async def _update_coordinate(exchange: Exchange) -> Response:
+async def _update_coordinate(exchange: HttpExchange) -> Response:
     given = await body.read_json_body(exchange, CoordinateBody)
     if given.segment:
         raise HttpError(400, f"Segment {given.segment!r}: there are no network segments")
@@ -202,10 +202,10 @@ async def _update_coordinate(exchange: Exchange) -> Response:
     return Response(200)
 
 
-def _make_coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _make_coordinate_route(method: str, handler: Callable[[HttpExchange], Awaitable[Response]]) -> Route:
     """Return a route that calls `handler`, or responds with 401 if network coordinates are disabled."""
 
-    async def handle_if_enabled(exchange: Exchange) -> Response:
+    async def handle_if_enabled(exchange: HttpExchange) -> Response:
         if exchange.agent.config.disable_coordinates:
             raise HttpError(401, "Coordinate support disabled")
         return await handler(exchange)

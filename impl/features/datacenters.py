@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import ServerContext, ServerRequest
 
@@ -18,7 +18,7 @@ class ListDatacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDa
         return [server.get_identity().datacenter, *server.list_other_datacenters()]
 
 
-async def _list_datacenters(exchange: Exchange) -> Response:
+async def _list_datacenters(exchange: HttpExchange) -> Response:
     return exchange.respond_with_json((await exchange.send_request(ListDatacenters())).result)
 
 

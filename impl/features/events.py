@@ -27,8 +27,8 @@ from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.regexp import make_matcher
 from splitbrain.impl.http.backend import LocalState
-from splitbrain.impl.http.exchange import Exchange, Route
-from splitbrain.impl.http.parameters import parse_key, parse_options
+from splitbrain.impl.http.exchange import HttpExchange, Route
+from splitbrain.impl.http.parameters import decode_url_path, parse_options
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Event
 from splitbrain.impl.requests import (
@@ -152,8 +152,8 @@ class FireEvent(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
 # --- HTTP
 
 
-async def _fire_event(exchange: Exchange) -> Response:
-    name = parse_key(exchange.path)
+async def _fire_event(exchange: HttpExchange) -> Response:
+    name = decode_url_path(exchange.path)
     if not name:
         raise HttpError(400, "Missing name")
     parameters = exchange.parameters
@@ -179,7 +179,7 @@ async def _fire_event(exchange: Exchange) -> Response:
     return exchange.respond_with_json(_event_to_json(0, event))
 
 
-async def _list_events(exchange: Exchange) -> Response:
+async def _list_events(exchange: HttpExchange) -> Response:
     name = exchange.parameters.get("name", "")
     options = parse_options(exchange.query)
     buffer = exchange.agent.events

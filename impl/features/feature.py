@@ -11,7 +11,7 @@ from splitbrain.impl.http.exchange import Route
 from splitbrain.impl.ports import Clock
 from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import LeaderRequest, ServerRequest
-from splitbrain.impl.state import Command, Query, Schema, Store
+from splitbrain.impl.state import Command, Query, Store, TableSchema
 
 Result = TypeVar("Result")
 
@@ -79,7 +79,7 @@ class Feature(NamedTuple):
     """The parts that implement one API, such as KV: its tables, requests, HTTP routes and background tasks
     for the leader. Every part is optional."""
 
-    tables: tuple[Schema[Any], ...] = ()
+    tables: tuple[TableSchema[Any], ...] = ()
     queries: tuple[type[Query[Any] | ServerRequest[Any] | LeaderRequest[Any]], ...] = ()
     commands: tuple[type[Command[Any]], ...] = ()
     routes: Mapping[str, Route] = {}

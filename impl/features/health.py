@@ -12,7 +12,7 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, ServiceInstance
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.near import sort_by_distance
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Reply
 from splitbrain.impl.state import Query, Store
@@ -30,7 +30,7 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
         return catalog.get_last_change_index(store, catalog.ALL_CHECKS), checks
 
 
-async def _list_node_checks(exchange: Exchange) -> Response:
+async def _list_node_checks(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(
         catalog.GetNodeWithServicesAndChecks(catalog.parse_name_from_path(exchange, "node"))
     )
@@ -40,7 +40,7 @@ async def _list_node_checks(exchange: Exchange) -> Response:
     )
 
 
-async def _list_service_checks(exchange: Exchange) -> Response:
+async def _list_service_checks(exchange: HttpExchange) -> Response:
     """List the checks of a service on all nodes."""
     reply = await exchange.send_request(
         catalog.ListInstances(catalog.parse_name_from_path(exchange, "service"))
@@ -50,7 +50,7 @@ async def _list_service_checks(exchange: Exchange) -> Response:
     return await exchange.respond_with_filtered_list(own, catalog.check_to_json, *make_query_headers(reply))
 
 
-async def _list_checks_in_state(exchange: Exchange) -> Response:
+async def _list_checks_in_state(exchange: HttpExchange) -> Response:
     state = exchange.path.decode(errors="replace")
     if not state:
         raise HttpError(400, "Missing check state")
@@ -61,14 +61,14 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
     )
 
 
-async def _list_instances(exchange: Exchange) -> Response:
+async def _list_instances(exchange: HttpExchange) -> Response:
     return await _respond_with_instances(
         exchange,
         await exchange.send_request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service"))),
     )
 
 
-async def _list_mesh_endpoints(exchange: Exchange) -> Response:
+async def _list_mesh_endpoints(exchange: HttpExchange) -> Response:
     return await _respond_with_instances(
         exchange,
         await exchange.send_request(
@@ -77,7 +77,9 @@ async def _list_mesh_endpoints(exchange: Exchange) -> Response:
     )
 
 
-async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[ServiceInstance, ...]]) -> Response:
+async def _respond_with_instances(
+    exchange: HttpExchange, reply: Reply[tuple[ServiceInstance, ...]]
+) -> Response:
     instances = await catalog.filter_and_sort_instances(exchange, reply.result)
     if _parse_passing_parameter(exchange):
         instances = [one for one in instances if is_passing(one)]
@@ -89,7 +91,7 @@ async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Service
     )
 
 
-def _instance_to_json(exchange: Exchange, one: ServiceInstance) -> dict[str, Any]:
+def _instance_to_json(exchange: HttpExchange, one: ServiceInstance) -> dict[str, Any]:
     return {
         "Node": catalog.node_to_json(exchange, one.node),
         "Service": catalog.service_to_json(one.service),
@@ -97,7 +99,7 @@ def _instance_to_json(exchange: Exchange, one: ServiceInstance) -> dict[str, Any
     }
 
 
-def _parse_passing_parameter(exchange: Exchange) -> bool:
+def _parse_passing_parameter(exchange: HttpExchange) -> bool:
     given = exchange.parameters.get("passing")
     if given in (None, "false", "False", "FALSE", "f", "F", "0"):
         return False

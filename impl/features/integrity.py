@@ -18,13 +18,13 @@ from splitbrain.impl.features.catalog.rows import (
     make_composite_key,
 )
 from splitbrain.impl.features.query import rows as query
-from splitbrain.impl.state import Schema
+from splitbrain.impl.state import TableSchema
 
 Rows = Mapping[str, Mapping[str, Any]]
 """The rows of a state, by table name and then by key."""
 
-RowsOf = Callable[[Schema[Any]], Mapping[str, Any]]
-ExpectedIndexes = Iterator[tuple[Schema[Any], list[Any]]]
+RowsOf = Callable[[TableSchema[Any]], Mapping[str, Any]]
+ExpectedIndexes = Iterator[tuple[TableSchema[Any], list[Any]]]
 """Index tables, each with the rows that it must have."""
 
 MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
@@ -39,7 +39,7 @@ def find_inconsistency(rows: Rows) -> str:
     entry in a secondary index.
     """
 
-    def get_table_rows(schema: Schema[Any]) -> Mapping[str, Any]:
+    def get_table_rows(schema: TableSchema[Any]) -> Mapping[str, Any]:
         return rows.get(schema.name, {})
 
     nodes, services, checks = (

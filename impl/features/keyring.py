@@ -18,7 +18,7 @@ import msgspec
 
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.gossip import MalformedMessage, PayloadTooLarge, keys
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import (
     DEFAULT,
@@ -78,7 +78,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
     async def _run_in_gossip_pool(self, pool: GossipPool, datacenter: str) -> list[PoolKeyringResult]:
         try:
             answers = await pool.send_query_and_collect_responses(
-                self.question, keys.encode_request(self.key), self.relay_factor
+                self.question, keys.encode_keyring_request(self.key), self.relay_factor
             )
         except PayloadTooLarge as too_large:
             raise RequestFailed(str(too_large)) from None
@@ -153,7 +153,7 @@ class _KeyBody(msgspec.Struct, frozen=True):
 _QUESTIONS = {"GET": keys.LIST, "POST": keys.INSTALL, "PUT": keys.USE, "DELETE": keys.REMOVE}
 
 
-async def _handle_keyring_request(exchange: Exchange) -> Response:
+async def _handle_keyring_request(exchange: HttpExchange) -> Response:
     listing = exchange.method == "GET"
     key = b"" if listing else _parse_key_body(await exchange.read_body(REQUEST_BYTES_MAX))
     operation = KeyringOperation(
@@ -179,7 +179,7 @@ def _parse_key_body(body: bytes) -> bytes:
         raise RequestFailed("the key is not in base64") from None
 
 
-def _parse_relay_factor(exchange: Exchange) -> int:
+def _parse_relay_factor(exchange: HttpExchange) -> int:
     text = exchange.parameters.get("relay-factor", "") or "0"
     if not text.removeprefix("-").isdecimal():
         raise HttpError(400, f"Error parsing relay factor: {text!r} is not a number")
@@ -193,7 +193,7 @@ _BOOLEANS: dict[str, bool] = dict.fromkeys(("1", "t", "T", "TRUE", "true", "True
 )
 
 
-def _parse_local_only_parameter(exchange: Exchange, listing: bool) -> bool:
+def _parse_local_only_parameter(exchange: HttpExchange, listing: bool) -> bool:
     text: Any = exchange.parameters.get("local-only", "")
     if text not in _BOOLEANS:
         raise HttpError(400, f"Error parsing local-only: {text!r} is neither true nor false")

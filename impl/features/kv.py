@@ -38,16 +38,16 @@ import msgspec
 
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.feature import Feature, LeaderContext
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import (
     Parameters,
-    parse_key,
+    decode_url_path,
     parse_unsigned,
     reject_conflicting_parameters,
 )
 from splitbrain.impl.http.response import Header, HttpError, Response
 from splitbrain.impl.requests import RequestFailed
-from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
+from splitbrain.impl.state import Command, Query, Store, TableSchema, Unsigned
 
 SECOND_NS = 1_000_000_000
 TOMBSTONE_TTL_NS = 900 * SECOND_NS
@@ -83,15 +83,15 @@ class Lock(msgspec.Struct, frozen=True, array_like=True, gc=False):
     key: str
 
 
-PAIRS = Schema("pairs", Pair, attrgetter("key"))
-LOCKS = Schema("locks", Lock, lambda lock: f"{lock.session}\0{lock.key}", watched=False)
-TOMBSTONES = Schema("tombstones", Tombstone, attrgetter("key"), watched=False)
+PAIRS = TableSchema("pairs", Pair, attrgetter("key"))
+LOCKS = TableSchema("locks", Lock, lambda lock: f"{lock.session}\0{lock.key}", watched=False)
+TOMBSTONES = TableSchema("tombstones", Tombstone, attrgetter("key"), watched=False)
 
 
 # --- Reading
 
 
-def get_index_and_pair(store: Store, key: str) -> tuple[int, Pair | None]:
+def get_pair_with_index(store: Store, key: str) -> tuple[int, Pair | None]:
     """Look up `key`, and return (index, pair). The pair is None if the key does not exist.
 
     The index is for blocking queries. It is the log index of the key's last change. For a missing key, it is
@@ -102,7 +102,7 @@ def get_index_and_pair(store: Store, key: str) -> tuple[int, Pair | None]:
     return (pairs.index, None) if pair is None else (pair.modify_index, pair)
 
 
-def get_index_and_pairs_with_prefix(store: Store, prefix: str) -> tuple[int, list[Pair]]:
+def list_pairs_with_index(store: Store, prefix: str) -> tuple[int, list[Pair]]:
     """Return (index, pairs): the index for blocking queries, and the sorted pairs whose keys start with
     `prefix`."""
     pairs = store[PAIRS].list_rows_with_prefix(prefix)
@@ -121,7 +121,7 @@ def list_keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list
     """
     if not prefix:
         return store[PAIRS].index, truncate_keys_at_separator(store[PAIRS].list_keys(), prefix, separator)
-    index, pairs = get_index_and_pairs_with_prefix(store, prefix)
+    index, pairs = list_pairs_with_index(store, prefix)
     return index, truncate_keys_at_separator([pair.key for pair in pairs], prefix, separator)
 
 
@@ -142,7 +142,7 @@ class Get(Query[Pair | None], frozen=True, tag="KVS.Get"):
     key: str
 
     def execute(self, store: Store) -> tuple[int, Pair | None]:
-        return get_index_and_pair(store, self.key)
+        return get_pair_with_index(store, self.key)
 
 
 class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
@@ -151,7 +151,7 @@ class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
     prefix: str
 
     def execute(self, store: Store) -> tuple[int, list[Pair]]:
-        return get_index_and_pairs_with_prefix(store, self.prefix)
+        return list_pairs_with_index(store, self.prefix)
 
 
 class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
@@ -405,8 +405,8 @@ def pair_to_json(pair: Pair) -> PairJson:
     )
 
 
-async def _handle_kv_request(exchange: Exchange) -> Response:
-    key = parse_key(exchange.path)
+async def _handle_kv_request(exchange: HttpExchange) -> Response:
+    key = decode_url_path(exchange.path)
     if exchange.method == "GET":
         return await _handle_kv_get(exchange, key)
     done = await exchange.apply_command(await _build_write_command(exchange, key))
@@ -415,7 +415,7 @@ async def _handle_kv_request(exchange: Exchange) -> Response:
     return exchange.respond_with_json(done)
 
 
-async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
+async def _handle_kv_get(exchange: HttpExchange, key: str) -> Response:
     parameters = exchange.parameters
     if "keys" in parameters:
         # Consul once misspelled this parameter, and still accepts both spellings.
@@ -439,7 +439,7 @@ async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
     return exchange.respond_with_json([pair_to_json(reply.result)], *make_query_headers(reply))
 
 
-async def _build_write_command(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
+async def _build_write_command(exchange: HttpExchange, key: str) -> Command[bool] | Command[bool | str]:
     """Build the command for a PUT or DELETE request."""
     parameters = exchange.parameters
     if exchange.method == "DELETE":

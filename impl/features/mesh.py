@@ -15,11 +15,11 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import LeaderRequest, ServerContext
-from splitbrain.impl.state import Command, Query, Schema, Store, encode_command
+from splitbrain.impl.state import Command, Query, Store, TableSchema, encode_command
 
 KINDS = frozenset(
     (
@@ -42,8 +42,8 @@ class ListConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
         return 1, []
 
 
-async def _handle_config_entry_request(exchange: Exchange) -> Response:
-    kind, slash, name = parse_key(exchange.path).partition("/")
+async def _handle_config_entry_request(exchange: HttpExchange) -> Response:
+    kind, slash, name = decode_url_path(exchange.path).partition("/")
     if exchange.method == "DELETE":
         if not slash:
             raise HttpError(404, "Must provide both a kind and name to delete")
@@ -69,7 +69,7 @@ class RootCertificate(msgspec.Struct, frozen=True):
     pem: str
 
 
-ROOTS = Schema("connect-ca-roots", RootCertificate, lambda row: "")
+ROOTS = TableSchema("connect-ca-roots", RootCertificate, lambda row: "")
 
 
 class PutRootCertificate(Command[bool], frozen=True, tag="connect-ca"):
@@ -109,7 +109,7 @@ class GetRootCertificate(Query[RootCertificate | None], frozen=True, tag="Connec
         return store[ROOTS].index, store[ROOTS].get("")
 
 
-async def _get_ca_roots(exchange: Exchange) -> Response:
+async def _get_ca_roots(exchange: HttpExchange) -> Response:
     config = exchange.agent.config
     if not config.connect:
         raise HttpError(500, NO_CONNECT)
@@ -154,16 +154,16 @@ def _root_to_json(root: RootCertificate, index: int) -> dict[str, Any]:
     }
 
 
-async def _respond_with_empty_gateway_list(exchange: Exchange) -> Response:
+async def _respond_with_empty_gateway_list(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(ListConfigEntries())
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
-async def _refuse_service_mesh_request(exchange: Exchange) -> Response:
+async def _refuse_service_mesh_request(exchange: HttpExchange) -> Response:
     raise HttpError(500, NO_CONNECT)
 
 
-async def _refuse_peering_request(exchange: Exchange) -> Response:
+async def _refuse_peering_request(exchange: HttpExchange) -> Response:
     raise HttpError(500, NO_PEERING)
 
 

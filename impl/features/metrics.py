@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import TEXT, HttpError, Response
 from splitbrain.impl.telemetry.monitor import subscribe_to_logs
 from splitbrain.impl.telemetry.samples import MetricAggregate
@@ -46,7 +46,7 @@ def _read_runtime_gauges() -> dict[str, float]:
     }
 
 
-def _list_sampled_metrics(exchange: Exchange) -> Iterator[Metric]:
+def _list_timing_metrics(exchange: HttpExchange) -> Iterator[Metric]:
     for (name, values), sample in sorted(exchange.agent.timing_samples.items()):
         texts = [value if isinstance(value, str) else _url_path_to_metric_label(value) for value in values]
         yield Metric(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
@@ -57,14 +57,14 @@ def _url_path_to_metric_label(path: bytes) -> str:
     return path.decode("latin-1").removeprefix("/").replace("/", "_")
 
 
-async def _get_metrics(exchange: Exchange) -> Response:
+async def _get_metrics(exchange: HttpExchange) -> Response:
     gauges = {**exchange.agent.collect_gauges(), **_read_runtime_gauges()}
     counters = exchange.agent.collect_counters()
     if exchange.parameters.get("format") == "prometheus":
         metrics = [
             *(("gauge", Metric(name, {}, value)) for name, value in sorted(gauges.items())),
             *(("counter", Metric(name, {}, count)) for name, count in sorted(counters.items())),
-            *(("summary", metric) for metric in _list_sampled_metrics(exchange)),
+            *(("summary", metric) for metric in _list_timing_metrics(exchange)),
         ]
         return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _format_prometheus(metrics))
     return exchange.respond_with_json(
@@ -78,7 +78,7 @@ async def _get_metrics(exchange: Exchange) -> Response:
                 {"Name": name, "Count": count, "Sum": count, "Labels": {}}
                 for name, count in sorted(counters.items())
             ],
-            "Samples": [_sample_to_json(metric) for metric in _list_sampled_metrics(exchange)],
+            "Samples": [_sample_to_json(metric) for metric in _list_timing_metrics(exchange)],
         }
     )
 
@@ -118,7 +118,7 @@ def _format_prometheus(metrics: list[tuple[str, Metric]]) -> bytes:
     return "".join(f"{line}\n" for line in lines).encode()
 
 
-async def _handle_monitor_request(exchange: Exchange) -> Response:
+async def _handle_monitor_request(exchange: HttpExchange) -> Response:
     given = exchange.parameters.get("loglevel") or "INFO"
     level = LEVELS.get(given.upper())
     if level is None:
@@ -126,7 +126,7 @@ async def _handle_monitor_request(exchange: Exchange) -> Response:
     return Response(200, (TEXT,), stream=_stream_log_lines(exchange, level, "logjson" in exchange.parameters))
 
 
-async def _stream_log_lines(exchange: Exchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
+async def _stream_log_lines(exchange: HttpExchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
     """Yield the agent's log lines at `level` and above, until the client disconnects."""
     with subscribe_to_logs(level, as_json) as follower:
         while True:

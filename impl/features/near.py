@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import TypeVar
 
-from splitbrain.impl.http.exchange import Exchange
+from splitbrain.impl.http.exchange import HttpExchange
 from splitbrain.impl.records import NodeCoordinate
-from splitbrain.impl.state import Query, Schema, Store
+from splitbrain.impl.state import Query, Store, TableSchema
 
 Item = TypeVar("Item")
 
@@ -22,7 +22,7 @@ BATCH_SIZE = 1000
 """How many nodes one `GetDistances` query covers. That takes a server about a millisecond."""
 
 
-PLACES = Schema("coordinates", NodeCoordinate, lambda place: place.node.lower())
+PLACES = TableSchema("coordinates", NodeCoordinate, lambda place: place.node.lower())
 
 
 def compute_distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
@@ -53,7 +53,7 @@ class GetDistances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
 
 
 async def sort_by_distance(
-    exchange: Exchange, items: Sequence[Item], node_of: Callable[[Item], str]
+    exchange: HttpExchange, items: Sequence[Item], node_of: Callable[[Item], str]
 ) -> Sequence[Item]:
     """Return `items` sorted by estimated round-trip time from the node that the request's `?near` names.
 

@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.impl.features.cluster import get_cluster_settings
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.durations import format_duration
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.raft import ProposalRefused, RemoveServer, Role, TransferRefused
 from splitbrain.impl.requests import FailureCode, LeaderRequest, RequestFailed, ServerContext
@@ -155,12 +155,12 @@ def compute_failure_tolerance(servers: Sequence[AutopilotServerHealth]) -> int:
     return max(0, sum(one.healthy for one in voters) - (len(voters) // 2 + 1))
 
 
-def _map_versions_by_node_id(exchange: Exchange) -> dict[str, str]:
+def _map_versions_by_node_id(exchange: HttpExchange) -> dict[str, str]:
     """Return each member's version, by node id."""
     return {one.tags.get("id", ""): one.tags.get("build", "") for one in exchange.agent.list_members()}
 
 
-async def _get_autopilot_health(exchange: Exchange) -> Response:
+async def _get_autopilot_health(exchange: HttpExchange) -> Response:
     """Return the servers' autopilot health, with status 429 if any is unhealthy."""
     servers, builds = (
         (await exchange.send_request(GetServerHealth(), non_blocking=True)).result,
@@ -187,7 +187,7 @@ async def _get_autopilot_health(exchange: Exchange) -> Response:
     return exchange.respond_with_json(answer)._replace(status=200 if healthy else 429)
 
 
-async def _get_autopilot_state(exchange: Exchange) -> Response:
+async def _get_autopilot_state(exchange: HttpExchange) -> Response:
     """Return the autopilot state, with the servers keyed by id."""
     servers, builds = (
         (await exchange.send_request(GetServerHealth(), non_blocking=True)).result,
@@ -220,12 +220,12 @@ async def _get_autopilot_state(exchange: Exchange) -> Response:
     )
 
 
-async def _get_raft_configuration(exchange: Exchange) -> Response:
+async def _get_raft_configuration(exchange: HttpExchange) -> Response:
     peers = (await exchange.send_request(ListPeers(), non_blocking=True)).result
     return exchange.respond_with_json({"Servers": peers, "Index": 0})
 
 
-async def _remove_peer(exchange: Exchange) -> Response:
+async def _remove_peer(exchange: HttpExchange) -> Response:
     given = [(exchange.parameters[by], by) for by in ("id", "address") if by in exchange.parameters]
     if len(given) > 1:
         raise HttpError(400, "Must specify only one of ?id or ?address")
@@ -237,7 +237,7 @@ async def _remove_peer(exchange: Exchange) -> Response:
     return Response(200)
 
 
-async def _transfer_leader(exchange: Exchange) -> Response:
+async def _transfer_leader(exchange: HttpExchange) -> Response:
     peer = exchange.parameters.get("id") or None
     return exchange.respond_with_json(
         {"Success": (await exchange.send_request(TransferLeader(peer), non_blocking=True)).result}

@@ -28,8 +28,8 @@ from splitbrain.impl.features.content_hash import compute_content_hash
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import TEXT, HttpError, Response
 from splitbrain.impl.records import CheckSpec, make_service_or_check_key
 
@@ -258,7 +258,7 @@ def add_service_and_check_definitions(
     probes: list[CheckSpec] = []
     tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
-        with _add_definition_name_to_errors("services", number, given):
+        with _prefix_definition_errors("services", number, given):
             one = body.convert_to_struct(given, ServiceDefinition)
             service = one.to_service(config.node_name)
             made[service.id] = service
@@ -268,7 +268,7 @@ def add_service_and_check_definitions(
                 [make_service_or_check_key(service), *map(make_service_or_check_key, own)], one.token
             )
     for number, given in enumerate(checks, 1):
-        with _add_definition_name_to_errors("checks", number, given):
+        with _prefix_definition_errors("checks", number, given):
             check = body.convert_to_struct(given, CheckDefinition)
             if not check.name:
                 raise ValueError("Missing check name")
@@ -280,7 +280,7 @@ def add_service_and_check_definitions(
 
 
 @contextlib.contextmanager
-def _add_definition_name_to_errors(key: str, position: int, definition: Any) -> Iterator[None]:
+def _prefix_definition_errors(key: str, position: int, definition: Any) -> Iterator[None]:
     """Re-raise a validation error as a ValueError that says which service or check definition is invalid.
 
     `key` is the configuration key that holds `definition`. The message starts with the key and the
@@ -298,7 +298,7 @@ def _add_definition_name_to_errors(key: str, position: int, definition: Any) -> 
 # --- Services
 
 
-async def _register_service(exchange: Exchange) -> Response:
+async def _register_service(exchange: HttpExchange) -> Response:
     given = await body.read_json_body(exchange, ServiceDefinition)
     config = exchange.agent.config
     probes = given.to_check_specs(scripts=config.enable_script_checks)
@@ -312,14 +312,14 @@ async def _register_service(exchange: Exchange) -> Response:
     return await _respond_after_catalog_sync(exchange)
 
 
-def _authorize_service_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
+def _authorize_service_write(exchange: HttpExchange, authority: Authorizer, id_: str) -> None:
     """Require write access to the local service with this id, if it exists. Raises PermissionDenied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
         authority.require_access(WRITE, "service", known.name)
 
 
-def _authorize_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
+def _authorize_check_write(exchange: HttpExchange, authority: Authorizer, id_: str) -> None:
     """Raise PermissionDenied unless `authority` may change this agent's health check `id_`.
 
     A service's check needs write access to that service. Any other check needs write access to this node. A
@@ -332,14 +332,14 @@ def _authorize_check_write(exchange: Exchange, authority: Authorizer, id_: str) 
         authority.require_access(WRITE, "node", exchange.agent.config.node_name)
 
 
-async def _respond_after_catalog_sync(exchange: Exchange) -> Response:
+async def _respond_after_catalog_sync(exchange: HttpExchange) -> Response:
     """Wait briefly for the change to reach the catalog, then return status 200."""
     await exchange.agent.local.wait_for_sync()
     return Response(200)
 
 
-async def _deregister_service(exchange: Exchange) -> Response:
-    id_ = parse_key(exchange.path)
+async def _deregister_service(exchange: HttpExchange) -> Response:
+    id_ = decode_url_path(exchange.path)
     _authorize_service_write(exchange, await exchange.resolve_token(), id_)
     if not await exchange.agent.local.deregister_service(id_):
         raise _make_unknown_id_error("service", id_)
@@ -353,7 +353,7 @@ def _make_unknown_id_error(what: str, id_: str) -> HttpError:
     )
 
 
-def _service_to_json(exchange: Exchange, one: Service) -> dict[str, Any]:
+def _service_to_json(exchange: HttpExchange, one: Service) -> dict[str, Any]:
     shown = catalog.service_to_json(one)
     for name in ("PeerName", "CreateIndex", "ModifyIndex"):
         del shown[name]
@@ -364,7 +364,7 @@ def _service_to_json(exchange: Exchange, one: Service) -> dict[str, Any]:
     return {**shown, "Port": one.port, "Meta": one.meta, "Datacenter": exchange.agent.config.datacenter}
 
 
-async def _list_services(exchange: Exchange) -> Response:
+async def _list_services(exchange: HttpExchange) -> Response:
     shown = {id_: _service_to_json(exchange, one) for id_, one in exchange.agent.local.services.items()}
     wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
@@ -372,9 +372,9 @@ async def _list_services(exchange: Exchange) -> Response:
     return exchange.respond_with_json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
 
 
-async def _get_service(exchange: Exchange) -> Response:
+async def _get_service(exchange: HttpExchange) -> Response:
     """Return a local service. With `?hash=`, block until its content hash differs or the wait time ends."""
-    id_, known = parse_key(exchange.path), exchange.parameters.get("hash", "")
+    id_, known = decode_url_path(exchange.path), exchange.parameters.get("hash", "")
     options, limits = exchange.options, exchange.agent.config.http
     wait_ns = min(options.wait_ns or limits.default_wait_ns, limits.wait_ns_max)
     with contextlib.suppress(TimeoutError):
@@ -382,16 +382,16 @@ async def _get_service(exchange: Exchange) -> Response:
             while known:
                 change = exchange.agent.local.next_change
                 if (
-                    _add_content_hash(await _authorize_and_get_service_json(exchange, id_))["ContentHash"]
+                    _add_content_hash(await _get_authorized_service_json(exchange, id_))["ContentHash"]
                     != known
                 ):
                     break
                 await exchange.await_while_connected(change.wait())
-    shown = _add_content_hash(await _authorize_and_get_service_json(exchange, id_))
+    shown = _add_content_hash(await _get_authorized_service_json(exchange, id_))
     return exchange.respond_with_json(shown, (b"x-consul-contenthash", shown["ContentHash"].encode()))
 
 
-async def _authorize_and_get_service_json(exchange: Exchange, id_: str) -> dict[str, Any]:
+async def _get_authorized_service_json(exchange: HttpExchange, id_: str) -> dict[str, Any]:
     one = exchange.agent.local.services.get(id_)
     if one is None:
         raise HttpError(404, f"unknown service ID: {id_}")
@@ -403,8 +403,8 @@ def _add_content_hash(service_json: dict[str, Any]) -> dict[str, Any]:
     return {**service_json, "ContentHash": compute_content_hash(service_json)}
 
 
-async def _set_service_maintenance(exchange: Exchange) -> Response:
-    id_ = parse_key(exchange.path)
+async def _set_service_maintenance(exchange: HttpExchange) -> Response:
+    id_ = decode_url_path(exchange.path)
     if not id_:
         raise HttpError(400, "Missing service ID")
     enable = _parse_enable_parameter(exchange)
@@ -418,7 +418,7 @@ async def _set_service_maintenance(exchange: Exchange) -> Response:
     )
 
 
-async def _set_node_maintenance(exchange: Exchange) -> Response:
+async def _set_node_maintenance(exchange: HttpExchange) -> Response:
     return await _add_or_remove_maintenance_check(
         exchange,
         maintenance.build_node_maintenance_check(exchange.parameters.get("reason", "")),
@@ -426,7 +426,9 @@ async def _set_node_maintenance(exchange: Exchange) -> Response:
     )
 
 
-async def _add_or_remove_maintenance_check(exchange: Exchange, check: CheckSpec, enable: bool) -> Response:
+async def _add_or_remove_maintenance_check(
+    exchange: HttpExchange, check: CheckSpec, enable: bool
+) -> Response:
     if not enable:
         await exchange.agent.local.remove_check(check.id)
     elif check.id not in exchange.agent.local.checks:  # otherwise the first reason stays
@@ -434,7 +436,7 @@ async def _add_or_remove_maintenance_check(exchange: Exchange, check: CheckSpec,
     return await _respond_after_catalog_sync(exchange)
 
 
-def _parse_enable_parameter(exchange: Exchange) -> bool:
+def _parse_enable_parameter(exchange: HttpExchange) -> bool:
     given = exchange.parameters.get("enable")
     if given is None:
         raise HttpError(400, "Missing value for enable")
@@ -446,7 +448,7 @@ def _parse_enable_parameter(exchange: Exchange) -> bool:
 # --- Checks
 
 
-async def _register_check(exchange: Exchange) -> Response:
+async def _register_check(exchange: HttpExchange) -> Response:
     given = await body.read_json_body(exchange, CheckDefinition)
     if not given.name:
         raise HttpError(400, "Missing check name")
@@ -465,15 +467,15 @@ async def _register_check(exchange: Exchange) -> Response:
     return await _respond_after_catalog_sync(exchange)
 
 
-async def _deregister_check(exchange: Exchange) -> Response:
-    id_ = parse_key(exchange.path)
+async def _deregister_check(exchange: HttpExchange) -> Response:
+    id_ = decode_url_path(exchange.path)
     _authorize_check_write(exchange, await exchange.resolve_token(), id_)
     if not await exchange.agent.local.remove_check(id_):
         raise _make_unknown_id_error("check", id_)
     return await _respond_after_catalog_sync(exchange)
 
 
-async def _list_checks(exchange: Exchange) -> Response:
+async def _list_checks(exchange: HttpExchange) -> Response:
     shown = {id_: catalog.check_to_json(one) for id_, one in exchange.agent.local.checks.items()}
     wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
@@ -487,27 +489,27 @@ def _can_read_check(authority: Authorizer, check: Mapping[str, Any]) -> bool:
     return authority.is_allowed(READ, "node", check["Node"])
 
 
-async def _mark_check_passing(exchange: Exchange) -> Response:
+async def _mark_check_passing(exchange: HttpExchange) -> Response:
     return await _set_ttl_check_status(exchange, PASSING, exchange.parameters.get("note", ""))
 
 
-async def _mark_check_warning(exchange: Exchange) -> Response:
+async def _mark_check_warning(exchange: HttpExchange) -> Response:
     return await _set_ttl_check_status(exchange, WARNING, exchange.parameters.get("note", ""))
 
 
-async def _mark_check_critical(exchange: Exchange) -> Response:
+async def _mark_check_critical(exchange: HttpExchange) -> Response:
     return await _set_ttl_check_status(exchange, CRITICAL, exchange.parameters.get("note", ""))
 
 
-async def _update_check(exchange: Exchange) -> Response:
+async def _update_check(exchange: HttpExchange) -> Response:
     given = await body.read_json_body(exchange, CheckUpdateBody)
     if given.status not in (PASSING, WARNING, CRITICAL):
         raise HttpError(400, f"Invalid check status: '{given.status}'")
     return await _set_ttl_check_status(exchange, given.status, given.output)
 
 
-async def _set_ttl_check_status(exchange: Exchange, status: str, output: str) -> Response:
-    id_ = parse_key(exchange.path)
+async def _set_ttl_check_status(exchange: HttpExchange, status: str, output: str) -> Response:
+    id_ = decode_url_path(exchange.path)
     if id_ not in exchange.agent.local.checks:
         raise _make_unknown_id_error("check", id_)
     _authorize_check_write(exchange, await exchange.resolve_token(), id_)
@@ -519,8 +521,8 @@ async def _set_ttl_check_status(exchange: Exchange, status: str, output: str) ->
 # --- Local service health
 
 
-async def _get_service_health_by_id(exchange: Exchange) -> Response:
-    id_ = parse_key(exchange.path)
+async def _get_service_health_by_id(exchange: HttpExchange) -> Response:
+    id_ = decode_url_path(exchange.path)
     one = exchange.agent.local.services.get(id_)
     if one is None:
         nothing = {"AggregatedStatus": CRITICAL, "Checks": None, "Service": None}
@@ -530,7 +532,7 @@ async def _get_service_health_by_id(exchange: Exchange) -> Response:
     return _make_health_response(exchange, SEVERITY[status], status, shown)
 
 
-async def _get_service_health_by_name(exchange: Exchange) -> Response:
+async def _get_service_health_by_name(exchange: HttpExchange) -> Response:
     name = catalog.parse_name_from_path(exchange, "service")
     (await exchange.resolve_token()).require_access(READ, "service", name)
     found = [
@@ -545,7 +547,7 @@ async def _get_service_health_by_name(exchange: Exchange) -> Response:
     return _make_health_response(exchange, SEVERITY[worst], worst, shown)
 
 
-def _make_health_response(exchange: Exchange, code: int, reason: str, json_body: object) -> Response:
+def _make_health_response(exchange: HttpExchange, code: int, reason: str, json_body: object) -> Response:
     """Build the response of a health endpoint.
 
     `code` is the HTTP status; load balancers look at nothing else. The body is `json_body` as JSON, or
@@ -558,7 +560,7 @@ def _make_health_response(exchange: Exchange, code: int, reason: str, json_body:
     return exchange.respond_with_json(json_body, why)._replace(status=code)
 
 
-def _aggregate_service_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
+def _aggregate_service_health(exchange: HttpExchange, one: Service) -> tuple[str, dict[str, Any]]:
     checks = [check for check in exchange.agent.local.checks.values() if check.service_id in ("", one.id)]
     status = max((check.status for check in checks), key=SEVERITY.__getitem__, default=PASSING)
     if any(check.id.startswith(maintenance.MAINTENANCE_IDS) for check in checks):

@@ -26,11 +26,11 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.feature import Feature, LeaderContext, apply_commands_in_batches
 from splitbrain.impl.formats.durations import DURATION_NS_MAX, format_duration, parse_duration
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import LeaderRequest, RequestFailed, ServerContext
-from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
+from splitbrain.impl.state import Command, Query, Store, TableSchema, Unsigned
 
 SECOND_NS = 1_000_000_000
 
@@ -77,10 +77,10 @@ class LockDelay(msgspec.Struct, frozen=True, array_like=True):
     """The index of the log entry that started the delay."""
 
 
-SESSIONS = Schema("sessions", Session, attrgetter("id"))
-OF_NODES = Schema("sessions-of-nodes", catalog.SecondaryIndexRow, attrgetter("key"), watched=False)
+SESSIONS = TableSchema("sessions", Session, attrgetter("id"))
+OF_NODES = TableSchema("sessions-of-nodes", catalog.SecondaryIndexRow, attrgetter("key"), watched=False)
 """The index of session ids by node."""
-DELAYED = Schema("lock-delays", LockDelay, attrgetter("key"), watched=False)
+DELAYED = TableSchema("lock-delays", LockDelay, attrgetter("key"), watched=False)
 
 INVALIDATED_HOOKS: list[Callable[[Store, int, Session], list[str]]] = []
 """Hooks that get each invalidated session, within the same log entry. They return the keys that it held."""
@@ -316,7 +316,7 @@ def session_to_json(one: Session) -> dict[str, Any]:
     }
 
 
-async def _create_session(exchange: Exchange) -> Response:
+async def _create_session(exchange: HttpExchange) -> Response:
     config = exchange.agent.config
     given = await body.read_json_body(exchange, SessionBody, optional=True)
     session = given.to_session(exchange.agent.generate_uuid(), config.node_name, config.session_ttl_ns_min)
@@ -326,11 +326,11 @@ async def _create_session(exchange: Exchange) -> Response:
     return exchange.respond_with_json({"ID": session.id})
 
 
-async def _destroy_session(exchange: Exchange) -> Response:
+async def _destroy_session(exchange: HttpExchange) -> Response:
     return exchange.respond_with_json(await exchange.apply_command(Destroy(_parse_session_id(exchange))))
 
 
-async def _renew_session(exchange: Exchange) -> Response:
+async def _renew_session(exchange: HttpExchange) -> Response:
     id_ = _parse_session_id(exchange)
     session = (await exchange.send_request(Renew(id_), non_blocking=True)).result
     if session is None:
@@ -338,26 +338,26 @@ async def _renew_session(exchange: Exchange) -> Response:
     return exchange.respond_with_json([session_to_json(session)])
 
 
-async def _get_session(exchange: Exchange) -> Response:
+async def _get_session(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(Get(_parse_session_id(exchange)))
     return exchange.respond_with_json(
         [] if reply.result is None else [session_to_json(reply.result)], *make_query_headers(reply)
     )
 
 
-async def _list_sessions(exchange: Exchange) -> Response:
+async def _list_sessions(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(List())
     return await exchange.respond_with_list(reply.result, session_to_json, *make_query_headers(reply))
 
 
-async def _list_sessions_for_node(exchange: Exchange) -> Response:
+async def _list_sessions_for_node(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(List(catalog.parse_name_from_path(exchange, "node")))
     return await exchange.respond_with_list(reply.result, session_to_json, *make_query_headers(reply))
 
 
-def _parse_session_id(exchange: Exchange) -> str:
+def _parse_session_id(exchange: HttpExchange) -> str:
     """Return the session id in the request's path. Raises HttpError 400 if it is missing."""
-    id_ = parse_key(exchange.path)
+    id_ = decode_url_path(exchange.path)
     if not id_:
         raise HttpError(400, "Missing session")
     return id_

@@ -42,10 +42,10 @@ from splitbrain.impl.formats.snapshot_archive import (
     pack_archive,
     unpack_archive,
 )
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import LeaderRequest, Reply, RequestFailed, ServerContext, ServerRequest
-from splitbrain.impl.state import Command, GarbledSnapshot, IncrementalCommand, Schema, Store
+from splitbrain.impl.state import Command, GarbledSnapshot, IncrementalCommand, Store, TableSchema
 from splitbrain.impl.state.machine import read_snapshot
 
 SECOND_NS = 1_000_000_000
@@ -77,7 +77,9 @@ class RestorePart(msgspec.Struct, frozen=True, array_like=True):
     data: bytes
 
 
-PARTS = Schema("snapshot-parts", RestorePart, lambda part: f"{part.restore}/{part.number:08}", watched=False)
+PARTS = TableSchema(
+    "snapshot-parts", RestorePart, lambda part: f"{part.restore}/{part.number:08}", watched=False
+)
 
 
 # --- Saving a snapshot
@@ -206,7 +208,7 @@ class RestoreSnapshot(IncrementalCommand[str], frozen=True, tag="restore-snapsho
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, LastChangeIndex(GONE, index))
-        _preserve_lock_safety_after_restore(store, index, held, ready.lock_indexes)
+        _carry_over_lock_state(store, index, held, ready.lock_indexes)
         store.mark_all_tables_replaced()
         return ""
 
@@ -218,7 +220,7 @@ def _check_nesting_depth(table: str, rows: Sequence[Any]) -> None:
 
 
 def _decode_state_in_steps(
-    schemas: Sequence[Schema[Any]], state: bytes, decoded: _DecodedSnapshotState
+    schemas: Sequence[TableSchema[Any]], state: bytes, decoded: _DecodedSnapshotState
 ) -> Iterator[None]:
     """Decode a snapshot's `state` into the tables of `decoded`, yielding between steps so that other work can
     run.
@@ -253,7 +255,7 @@ def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
     return found
 
 
-def _preserve_lock_safety_after_restore(
+def _carry_over_lock_state(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
     """Adjust the state after a snapshot restore so that locks stay safe.
@@ -294,7 +296,7 @@ async def discard_abandoned_restores(leader: LeaderContext) -> None:
 # --- HTTP
 
 
-async def _handle_save_request(exchange: Exchange) -> Response:
+async def _handle_save_request(exchange: HttpExchange) -> Response:
     stale = "stale" in exchange.parameters
     taken = (
         await exchange.send_request(TakeStaleSnapshot() if stale else TakeSnapshot(), non_blocking=True)
@@ -303,7 +305,7 @@ async def _handle_save_request(exchange: Exchange) -> Response:
     return Response(200, ((b"content-type", b"application/x-gzip"), *headers), taken.archive)
 
 
-async def _handle_restore_request(exchange: Exchange) -> Response:
+async def _handle_restore_request(exchange: HttpExchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
     await exchange.send_request(CheckRestoreIsAllowed(), non_blocking=True)
     agent = exchange.agent
@@ -317,7 +319,10 @@ async def _handle_restore_request(exchange: Exchange) -> Response:
 
 
 async def restore_from_archive(
-    archive: bytes, tables: Sequence[Schema[Any]], id_: str, apply: Callable[[Command[Any]], Awaitable[Any]]
+    archive: bytes,
+    tables: Sequence[TableSchema[Any]],
+    id_: str,
+    apply: Callable[[Command[Any]], Awaitable[Any]],
 ) -> None:
     """Verify a snapshot archive, replicate it in parts, and replace the cluster's state with it.
 
@@ -343,7 +348,7 @@ async def restore_from_archive(
         raise RequestFailed(f"nothing is restored: {failure}")
 
 
-async def _handle_snapshot_request(exchange: Exchange) -> Response:
+async def _handle_snapshot_request(exchange: HttpExchange) -> Response:
     return await (_handle_save_request if exchange.method == "GET" else _handle_restore_request)(exchange)
 
 

@@ -6,7 +6,7 @@ Source: Consul, agent/status_endpoint.go.
 from __future__ import annotations
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.requests import ServerContext, ServerRequest
@@ -28,11 +28,11 @@ class ListPeerAddresses(ServerRequest[list[str]], frozen=True, tag="Status.Peers
         return [peer.address for peer in server.core.configuration.servers]
 
 
-async def _get_leader(exchange: Exchange) -> Response:
+async def _get_leader(exchange: HttpExchange) -> Response:
     return exchange.respond_with_json((await exchange.send_request(GetLeaderAddress())).result)
 
 
-async def _list_peers(exchange: Exchange) -> Response:
+async def _list_peers(exchange: HttpExchange) -> Response:
     return exchange.respond_with_json((await exchange.send_request(ListPeerAddresses())).result)
 
 

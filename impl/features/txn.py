@@ -44,7 +44,7 @@ from splitbrain.impl.features import catalog, kv, sessions
 from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, make_freshness_headers
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_freshness_headers
 from splitbrain.impl.http.parameters import UNSIGNED_MAX
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.state import Command, Query, Store, Unsigned
@@ -86,7 +86,7 @@ class OperationError(msgspec.Struct, frozen=True):
     """Consul's error message."""
 
 
-class CatalogResult(msgspec.Struct, frozen=True, omit_defaults=True):
+class CatalogOperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """The node, service or check that one operation of a transaction returns."""
 
     after: int
@@ -102,7 +102,7 @@ class TransactionResult(msgspec.Struct, frozen=True, omit_defaults=True):
 
     pairs: tuple[kv.Pair, ...] = ()
     failures: tuple[OperationError, ...] = ()
-    rows: tuple[CatalogResult, ...] = ()
+    rows: tuple[CatalogOperationResult, ...] = ()
 
 
 class Transaction(Command[TransactionResult], frozen=True, tag="txn"):
@@ -147,7 +147,7 @@ def run_operations(store: Store, index: int, operations: Sequence[Operation]) ->
     """Run all operations and collect their results or failures. The caller must roll back after a failure."""
     pairs: list[kv.Pair] = []
     failures: list[OperationError] = []
-    rows: list[CatalogResult] = []
+    rows: list[CatalogOperationResult] = []
     for number, operation in enumerate(operations):
         try:
             if operation.node or operation.service or operation.check:
@@ -173,17 +173,17 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
                 raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
-            return _make_kv_result_without_value(kv.get_index_and_pair(store, key)[1])
+            return _make_kv_result_without_value(kv.get_pair_with_index(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
                 raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
             _acquire_or_release_lock(store, index, operation, kv.Acquire, "lock is already held")
-            return _make_kv_result_without_value(kv.get_index_and_pair(store, key)[1])
+            return _make_kv_result_without_value(kv.get_pair_with_index(store, key)[1])
         case "unlock":
             _acquire_or_release_lock(
                 store, index, operation, kv.Release, "lock isn't held, or is held by another session"
             )
-            return _make_kv_result_without_value(kv.get_index_and_pair(store, key)[1])
+            return _make_kv_result_without_value(kv.get_pair_with_index(store, key)[1])
         case "get":
             if pair is None:
                 raise _OperationFailed(f"key {_quote(key)} doesn't exist")
@@ -192,7 +192,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
             absent = kv.Pair(key, b"", operation.flags, 0, expected, 0, operation.session or None)
             return (pair or absent,)
         case "get-tree":
-            return kv.get_index_and_pairs_with_prefix(store, key)[1]
+            return kv.list_pairs_with_index(store, key)[1]
         case "check-index":
             if pair is None:
                 raise _OperationFailed(f"failed to check index, key {_quote(key)} doesn't exist")
@@ -279,7 +279,7 @@ _ROWS = {
 
 def _run_catalog_operation(
     store: Store, index: int, operation: Operation, kv_result_count: int
-) -> Sequence[CatalogResult]:
+) -> Sequence[CatalogOperationResult]:
     """Run a transaction's operation on a node, service or check.
 
     Return the affected row as the only result, or no result for a deletion. `kv_result_count` is the number
@@ -306,7 +306,7 @@ def _run_catalog_operation(
     if verb in ("set", "cas"):
         rows.put(store, index, wanted)
         there = rows.get(store, wanted)
-    return (CatalogResult(kv_result_count, **{kind: there}),)
+    return (CatalogOperationResult(kv_result_count, **{kind: there}),)
 
 
 def _make_kv_result_without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
@@ -398,7 +398,7 @@ class _ErrorJson(msgspec.Struct, frozen=True, rename="pascal"):
     what: str
 
 
-async def _handle_txn_request(exchange: Exchange) -> Response:
+async def _handle_txn_request(exchange: HttpExchange) -> Response:
     operations, failures = _parse_operations(exchange, await _read_body(exchange))
     if failures:
         return _make_transaction_response(exchange, TransactionResult(failures=failures))
@@ -418,7 +418,7 @@ async def _handle_txn_request(exchange: Exchange) -> Response:
     return _make_transaction_response(exchange, await exchange.apply_command(Transaction(operations)))
 
 
-async def _read_body(exchange: Exchange) -> bytes:
+async def _read_body(exchange: HttpExchange) -> bytes:
     size_max = max(exchange.agent.config.txn_max_req_len, exchange.agent.config.kv_max_value_size)
     try:
         return await exchange.read_body(size_max)
@@ -427,7 +427,7 @@ async def _read_body(exchange: Exchange) -> bytes:
 
 
 def _parse_operations(
-    exchange: Exchange, given: bytes
+    exchange: HttpExchange, given: bytes
 ) -> tuple[tuple[Operation, ...], tuple[OperationError, ...]]:
     """Parse a transaction's request body. Return (operations, errors), with an error for each invalid
     operation.
@@ -480,7 +480,7 @@ def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
 
 
 def _make_transaction_response(
-    exchange: Exchange, outcome: TransactionResult, extra_fields: Mapping[str, Any] = MappingProxyType({})
+    exchange: HttpExchange, outcome: TransactionResult, extra_fields: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
     """Build the HTTP response to a transaction: its results, or its errors with status 409.
 
@@ -497,7 +497,7 @@ def _make_transaction_response(
     )
 
 
-def _catalog_result_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
+def _catalog_result_to_json(exchange: HttpExchange, found: CatalogOperationResult) -> dict[str, Any]:
     if found.node is not None:
         return {"Node": catalog.node_to_json(exchange, found.node)}
     if found.service is not None:

@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.impl.features.catalog.members import SERVERS
 from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, get_last_change_index
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import Options, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Query, Store
@@ -36,7 +36,7 @@ class ServiceUsage(msgspec.Struct, frozen=True, rename="pascal"):
 class CountLocalUsage(Query[ServiceUsage], frozen=True, tag="Operator.Usage"):
     def execute(self, store: Store) -> tuple[int, ServiceUsage]:
         index = get_last_change_index(store, ALL_SERVICES)
-        return index, store.result_cache.get("usage", index, lambda: count_usage(store))
+        return index, store.result_cache.get_or_compute("usage", index, lambda: count_usage(store))
 
 
 def count_usage(store: Store) -> ServiceUsage:
@@ -69,7 +69,7 @@ class CountRemoteUsage(ServerRequest[dict[str, ServiceUsage]], frozen=True, tag=
         return found
 
 
-async def _get_usage(exchange: Exchange) -> Response:
+async def _get_usage(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(CountLocalUsage())
     found = {exchange.datacenter: reply.result}
     if "global" in exchange.parameters:

@@ -52,11 +52,11 @@ class TransmitQueue:
         `on_done` is called when the message leaves the queue for any reason.
         """
         if name and (old := self._by_name.get(name)) is not None:
-            self._finish_broadcast(old)
+            self._remove_and_notify(old)
         self._serial += 1
         self._insert(_Broadcast(data, name, self._serial, 0, on_done))
         while self._depth_max is not None and len(self._keys) > self._depth_max:
-            self._finish_broadcast(self._by_serial[-self._keys[-1][2]])
+            self._remove_and_notify(self._by_serial[-self._keys[-1][2]])
 
     def take_broadcasts_for_packet(
         self, bytes_free: int, overhead: int, limit: int, count_max: int
@@ -107,7 +107,7 @@ class TransmitQueue:
         if broadcast.name:
             del self._by_name[broadcast.name]
 
-    def _finish_broadcast(self, broadcast: _Broadcast) -> None:
+    def _remove_and_notify(self, broadcast: _Broadcast) -> None:
         self._remove(broadcast)
         _call_done_callback(broadcast)
 

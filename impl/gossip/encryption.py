@@ -102,7 +102,7 @@ class Keyring:
             return text if data[0] == _UNPADDED else _remove_padding(text)
         raise MalformedMessage("no installed key can decrypt it")
 
-    def encrypt_stream(self, message: bytes) -> bytes:
+    def encrypt_stream_message(self, message: bytes) -> bytes:
         """Encrypt `message` for sending over TCP, and prefix the result with its type and length."""
         header = bytes((MessageKind.ENCRYPT,)) + (len(message) + OVERHEAD_BYTES).to_bytes(4, "big")
         return header + self.encrypt(message, header)

@@ -37,11 +37,11 @@ class KeyringResponse:
     primary: str = ""
 
 
-def encode_request(key: bytes) -> bytes:
+def encode_keyring_request(key: bytes) -> bytes:
     return _REQUEST + wire.encode_msgpack({"Key": key})
 
 
-def decode_request(payload: bytes) -> bytes:
+def decode_keyring_request(payload: bytes) -> bytes:
     """Return the key in a keyring query's payload. Raises MalformedMessage."""
     if payload[:1] != _REQUEST:
         raise MalformedMessage("the payload is not a key request")

@@ -183,7 +183,7 @@ class Memberlist(Swim):
     def _schedule_first_tick_with_jitter(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
         return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
-    def _add_copy_on_write_members(self, nodes: Mapping[str, Node]) -> None:
+    def _add_shared_member_records(self, nodes: Mapping[str, Node]) -> None:
         """Add live members whose records are shared with other agents in this process.
 
         The push/pull interval is adjusted to the new size of the pool. See `join_pool_without_messages`.

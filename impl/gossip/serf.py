@@ -26,7 +26,7 @@ from .copy_on_write import CopyOnWriteDict
 from .effects import Address, Query, QueryResult, UserEvent
 from .errors import InvalidName, MalformedMessage, PayloadTooLarge
 from .serf_membership import LAMPORT_STEP_MAX, QUEUE_DEPTH_MAX, LamportClock, SerfMembership
-from .serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, SerfPushPullState
+from .serf_messages import EventMessage, EventsAtLamportTime, JoinIntent, LeaveIntent, SerfPushPullState
 from .table import Node
 from .timers import Timer
 from .wire import ALIVE
@@ -68,7 +68,7 @@ class Gossip(SerfMembership):
         super().__init__(name, address, tags, config, random, now_ns)
         self._event_clock, self._query_clock = LamportClock(), LamportClock()
         self._events_queue = TransmitQueue(QUEUE_DEPTH_MAX)
-        self._events: list[EventBucket | None] = [None] * config.event_buffer
+        self._events: list[EventsAtLamportTime | None] = [None] * config.event_buffer
         self._event_time_min = 0
         self._recent_queries = queries.RecentQueries(config.event_buffer)
         self._open_queries: dict[int, _PendingQuery] = {}
@@ -223,10 +223,12 @@ class Gossip(SerfMembership):
         slot = event.lamport_time % size
         seen = self._events[slot]
         if seen is None or seen.lamport_time != event.lamport_time:
-            seen = EventBucket(event.lamport_time, ())
+            seen = EventsAtLamportTime(event.lamport_time, ())
         if (event.name, event.payload) in seen.events:
             return False
-        self._events[slot] = EventBucket(event.lamport_time, (*seen.events, (event.name, event.payload)))
+        self._events[slot] = EventsAtLamportTime(
+            event.lamport_time, (*seen.events, (event.name, event.payload))
+        )
         self._effects.append(UserEvent(event.lamport_time, event.name, event.payload, event.coalesce))
         return True
 
@@ -284,5 +286,5 @@ def join_pool_without_messages(cores: Sequence[Gossip]) -> None:
     nodes = {core.name: copy.copy(core._me) for core in cores}
     records = {core.name: copy.copy(core._records[core.name]) for core in cores}
     for core in cores:
-        core._add_copy_on_write_members(nodes)
+        core._add_shared_member_records(nodes)
         core._records = CopyOnWriteDict(records)

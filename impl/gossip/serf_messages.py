@@ -62,7 +62,7 @@ class EventMessage:
 
 
 @dataclass(frozen=True, slots=True)
-class EventBucket:
+class EventsAtLamportTime:
     """The user events that share one Lamport time, as (name, payload) pairs."""
 
     lamport_time: int
@@ -78,7 +78,7 @@ class SerfPushPullState:
     """For each member, the Lamport time of its latest intent."""
     left: tuple[str, ...]
     event_time: int
-    events: tuple[EventBucket | None, ...]
+    events: tuple[EventsAtLamportTime | None, ...]
     """The ring buffer of recent events, with None for empty slots."""
     query_time: int
 
@@ -198,19 +198,19 @@ def decode_tags(meta: bytes) -> dict[str, str]:
         raise MalformedMessage("tags are not all UTF-8 strings") from None
 
 
-def _decode_event_buffer(values: list[object]) -> tuple[EventBucket | None, ...]:
+def _decode_event_buffer(values: list[object]) -> tuple[EventsAtLamportTime | None, ...]:
     if values.count(None) == len(values):  # Fast path: usually all 512 slots are empty.
         return (None,) * len(values)
     return tuple(None if value is None else _decode_event_bucket(value) for value in values)
 
 
-def _decode_event_bucket(value: object) -> EventBucket:
+def _decode_event_bucket(value: object) -> EventsAtLamportTime:
     fields = FieldReader("events", value)
     events = []
     for item in _read_list(fields, "Events"):
         event = FieldReader("event", item)
         events.append((event.read_text("Name"), event.read_bytes("Payload", wire.PACKET_BYTES_MAX)))
-    return EventBucket(_read_lamport_time(fields, "LTime"), tuple(events))
+    return EventsAtLamportTime(_read_lamport_time(fields, "LTime"), tuple(events))
 
 
 def _read_lamport_time(fields: FieldReader, field: str) -> int:

@@ -170,14 +170,14 @@ class NodeTable:
         return picked
 
     def _start_probe_round(self, now_ns: int) -> None:
-        forgotten = [node for node in self._order if self._is_expired(node, now_ns)]
+        forgotten = [node for node in self._order if self._is_tombstone_expired(node, now_ns)]
         if forgotten:
             for node in forgotten:
                 del self._by_name[node.name]
             self._order = self._by_name.values()
         self._next_probe = 0
 
-    def _is_expired(self, node: Node, now_ns: int) -> bool:
+    def _is_tombstone_expired(self, node: Node, now_ns: int) -> bool:
         if node.state is DEAD:
             return now_ns - node.changed_ns > self._gossip_to_the_dead_ns
         return node.state is LEFT and now_ns - node.changed_ns > self._tombstone_timeout_ns

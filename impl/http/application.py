@@ -19,7 +19,7 @@ from urllib.parse import unquote_to_bytes
 from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.http import enterprise
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import TEXT, ClientDisconnected, HttpError, Response
 from splitbrain.impl.requests import FailureCode, RequestFailed
 
@@ -107,7 +107,7 @@ class Application:
         client = (scope.get("client") or ("",))[0]
         if self._writers and method not in ("GET", "HEAD") and not self._is_client_allowed_to_write(client):
             raise HttpError(403, "Access is restricted")
-        exchange = Exchange(
+        exchange = HttpExchange(
             self._agent, method, rest, scope["query_string"], scope["headers"], receive, client
         )
         return await route.handler(exchange)

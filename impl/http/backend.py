@@ -11,14 +11,14 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.records import Check, CheckSpec, Event, Service
 from splitbrain.impl.requests import Options, Reply, Request
-from splitbrain.impl.state import Schema
+from splitbrain.impl.state import TableSchema
 from splitbrain.impl.telemetry.samples import MetricAggregates
 from splitbrain.impl.tls.settings import TlsContexts
 
 Result = TypeVar("Result")
 
 
-class Tokens(Protocol):
+class AgentTokenStore(Protocol):
     """The agent's own ACL tokens."""
 
     default: str
@@ -51,7 +51,7 @@ class LocalState(Protocol):
     async def wait_for_sync(self) -> None: ...
 
 
-class Events(Protocol):
+class UserEventBuffer(Protocol):
     """The user events that the agent has received."""
 
     def list_by_name(self, name: str) -> list[tuple[int, Event]]: ...
@@ -73,10 +73,10 @@ class Agent(Protocol):
     config: AgentConfig
 
     @property
-    def tokens(self) -> Tokens: ...
+    def tokens(self) -> AgentTokenStore: ...
 
     @property
-    def tables(self) -> Sequence[Schema[Any]]:
+    def tables(self) -> Sequence[TableSchema[Any]]:
         """The schemas of all tables in the replicated state."""
         ...
 
@@ -91,7 +91,7 @@ class Agent(Protocol):
     def local(self) -> LocalState: ...
 
     @property
-    def events(self) -> Events: ...
+    def events(self) -> UserEventBuffer: ...
 
     async def send_request(self, request: Request[Result], options: Options) -> Reply[Result]:
         """Handle a request locally or forward it to a server, and return the reply. Raises RequestFailed."""

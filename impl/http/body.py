@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import inspect
 
-from splitbrain.impl.http.exchange import Exchange
+from splitbrain.impl.http.exchange import HttpExchange
 from splitbrain.impl.http.response import HttpError
 
 Kind = TypeVar("Kind", bound=msgspec.Struct)
@@ -26,7 +26,7 @@ DEPTH_MAX = 64
 stack where it is forwarded."""
 
 
-async def read_json_body(exchange: Exchange, kind: type[Kind], *, optional: bool = False) -> Kind:
+async def read_json_body(exchange: HttpExchange, kind: type[Kind], *, optional: bool = False) -> Kind:
     """Decode the request's JSON body as the type `kind`. Raises HttpError 400 if the body is invalid.
 
     All fields of `kind` must have defaults. With `optional`, an empty body is accepted, and gives those

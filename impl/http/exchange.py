@@ -1,7 +1,7 @@
-"""`Exchange`, the handlers' view of one HTTP request. It deals with the common parameters and headers.
+"""`HttpExchange`, the handlers' view of one HTTP request. It deals with the common parameters and headers.
 
-async def get(exchange: Exchange) -> Response:
-    reply = await exchange.send_request(Get(parse_key(exchange.path)))
+async def get(exchange: HttpExchange) -> Response:
+    reply = await exchange.send_request(Get(decode_url_path(exchange.path)))
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 """
 
@@ -39,7 +39,7 @@ TOKEN_HEADERS = frozenset((b"x-consul-token", b"authorization"))
 FILTERED: Header = (b"x-consul-results-filtered-by-acls", b"true")
 
 
-class Exchange(NamedTuple):
+class HttpExchange(NamedTuple):
     """One HTTP request, with methods to query the cluster and to build the response."""
 
     agent: Agent
@@ -266,7 +266,7 @@ class Route(NamedTuple):
     """The allowed methods and the handler of one path."""
 
     methods: tuple[str, ...]
-    handler: Callable[[Exchange], Awaitable[Response]]
+    handler: Callable[[HttpExchange], Awaitable[Response]]
 
 
 _encode = msgspec.json.Encoder().encode

@@ -93,7 +93,7 @@ def parse_unsigned(text: str, error: str) -> int:
     raise HttpError(400, error)
 
 
-def parse_key(path: bytes) -> str:
+def decode_url_path(path: bytes) -> str:
     """Percent-decode the end of a URL path, such as a KV key, an id or a name.
 
     Raises HttpError 400 for a malformed escape, invalid UTF-8 or an unprintable character.

@@ -21,7 +21,7 @@ from splitbrain.impl.http.application import AgentWithRoutes, Application
 from splitbrain.impl.net.addresses import UNIX
 from splitbrain.impl.net.connection_limit import ConnectionLimiter
 from splitbrain.impl.ports import Listener, Ports
-from splitbrain.impl.tls.stream import Session, TlsProtocol
+from splitbrain.impl.tls.stream import TlsProtocol, TlsSession
 
 log = logging.getLogger("agent.http")
 
@@ -224,7 +224,7 @@ async def start_http_server(agent: AgentWithRoutes, ports: Ports) -> HttpServer:
         context = agent.tls.https
         if context is None:
             return _CloseOnConnectProtocol()
-        made = TlsProtocol(make_protocol(), Session(context, server_side=True))
+        made = TlsProtocol(make_protocol(), TlsSession(context, server_side=True))
         deadline = loop.call_later(
             agent.config.https_handshake_timeout_ns / 1e9, lambda: made.transport.abort()
         )

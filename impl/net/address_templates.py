@@ -122,9 +122,9 @@ def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
             steps.append([])
         else:
             steps[-1].append(json.loads(token) if token.startswith('"') else token.strip("`"))
-    if len(steps) == 1 and (addresses := _evaluate_address_function(steps[0], found)) is not None:
+    if len(steps) == 1 and (addresses := _evaluate_get_ip_function(steps[0], found)) is not None:
         return " ".join(str(one.address.ip) for one in addresses)
-    found = _evaluate_pipeline_source(steps[0], found)
+    found = _evaluate_get_interfaces_function(steps[0], found)
     for step in steps[1:-1]:
         found = _filter_interfaces(step, found)
     match steps[-1]:
@@ -135,13 +135,13 @@ def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
     raise ValueError('it must end in attr "address" or join "address" " "')
 
 
-def _evaluate_address_function(step: list[str], found: list[Interface]) -> list[Interface] | None:
+def _evaluate_get_ip_function(step: list[str], found: list[Interface]) -> list[Interface] | None:
     match step:
         case ["GetPrivateIP"]:
             unroutable = [one for one in found if one.is_default and one.address.ip.is_private]
-            return (_evaluate_pipeline_source(["GetPrivateInterfaces"], found) or unroutable)[:1]
+            return (_evaluate_get_interfaces_function(["GetPrivateInterfaces"], found) or unroutable)[:1]
         case ["GetPublicIP"]:
-            return _evaluate_pipeline_source(["GetPublicInterfaces"], found)[:1]
+            return _evaluate_get_interfaces_function(["GetPublicInterfaces"], found)[:1]
         case ["GetPrivateIPs"]:
             private = _filter_interfaces(["include", "rfc", "6890"], _sort_interfaces("type,size", found))
             return _filter_interfaces(["include", "flags", "forwardable"], private)
@@ -155,7 +155,7 @@ def _evaluate_address_function(step: list[str], found: list[Interface]) -> list[
     return None
 
 
-def _evaluate_pipeline_source(step: list[str], found: list[Interface]) -> list[Interface]:
+def _evaluate_get_interfaces_function(step: list[str], found: list[Interface]) -> list[Interface]:
     match step:
         case ["GetAllInterfaces" | "."]:
             return found

@@ -103,7 +103,7 @@ class ElectionMixin(ReplicationMixin):
         earlier terms (section 8)."""
         self.role = LEADER
         self.leader = self.id
-        self._rebuild_progress()
+        self._rebuild_follower_progress()
         for progress in self._progress.values():
             progress.become_replicate()
         self._own_term_index = self._append_entry(EntryKind.NOOP, b"")

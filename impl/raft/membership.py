@@ -89,10 +89,10 @@ def compute_first_term_of_era(configuration: Configuration, latest_term: int) ->
     number of recoveries.
     """
     configuration_hash = zlib.crc32(encode_configuration(configuration)) % _ERAS_PER_RECOVERY
-    return ((count_recoveries(latest_term) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
+    return ((count_manual_recoveries(latest_term) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
 
 
-def count_recoveries(term: int) -> int:
+def count_manual_recoveries(term: int) -> int:
     """Return the number of manual recoveries that preceded `term`."""
     return term // ERA // _ERAS_PER_RECOVERY
 
@@ -112,7 +112,7 @@ class Recovery(msgspec.Struct, frozen=True):
     configuration: Configuration
 
     @property
-    def members(self) -> frozenset[str]:
+    def server_ids(self) -> frozenset[str]:
         return frozenset(server.id for server in self.configuration.servers)
 
     def build_configuration_history(self, index: int, entries: Iterable[Entry]) -> ConfigurationHistory:

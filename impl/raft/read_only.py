@@ -39,9 +39,11 @@ class ReadOnlyQueryMixin(RaftState):
         answers prove that this server was still the leader.
         """
         if self._reads.in_flight:
-            self._reads_confirmed += self._reads.take_confirmed_reads(self._find_confirmed_round())
+            self._reads_confirmed += self._reads.take_confirmed_reads(
+                self._find_last_confirmed_heartbeat_round()
+            )
 
-    def _find_confirmed_round(self) -> int:
+    def _find_last_confirmed_heartbeat_round(self) -> int:
         """Return the number of the latest heartbeat round that a quorum has answered, which proves that this
         server was still the leader when that round began."""
         return self._find_value_reached_by_quorum(

@@ -205,11 +205,11 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         """
         durable_index = self._log.synced_index
         if self._is_hard_state_synced() and (not message.entries or index <= durable_index):
-            self._send_now.append(self._make_accept_reply(message, min(index, durable_index)))
+            self._send_now.append(self._make_successful_append_reply(message, min(index, durable_index)))
         else:
-            self._send_when_synced(self._make_accept_reply(message, index))
+            self._send_when_synced(self._make_successful_append_reply(message, index))
 
-    def _make_accept_reply(self, message: AppendEntries, index: int) -> AppendReply:
+    def _make_successful_append_reply(self, message: AppendEntries, index: int) -> AppendReply:
         return AppendReply(self.id, message.source, self.term, False, index, message.round, message.sent_ns)
 
     def _reject_append(self, message: AppendEntries, hint_index: int) -> None:

@@ -71,7 +71,7 @@ class RaftState:
             if self._snapshot is not None:
                 # A follower that installs this snapshot must not get the voters that the recovery removed.
                 self._snapshot = msgspec.structs.replace(base, configuration=restored.recovery.configuration)
-        self._recovered = frozenset[str]() if restored.recovery is None else restored.recovery.members
+        self._recovered = frozenset[str]() if restored.recovery is None else restored.recovery.server_ids
         if self.term > 0:
             # Before the restart this server may have answered a leader whose lease still runs, so it acts as
             # if it had just heard one. A server without a term has never answered a leader.
@@ -192,9 +192,9 @@ class RaftState:
         if self._is_voter and not was_voter:
             self._restart_election_timer(self._config.heartbeat_timeout_ns)
         if self.role is LEADER:
-            self._rebuild_progress()
+            self._rebuild_follower_progress()
 
-    def _rebuild_progress(self) -> None:
+    def _rebuild_follower_progress(self) -> None:
         """Update the leader's `Progress` records to match the current configuration, with one for each
         other member. Replication to a new member starts at the end of the leader's log."""
         known = self._progress

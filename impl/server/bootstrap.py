@@ -182,20 +182,20 @@ class Bootstrapper:
 
     async def handle_prepare_request(self, ballot: Ballot) -> PromiseResponse:
         async with self._write_lock:
-            if ballot > self._ledger.promised and self._is_ballot_within_round_limit(ballot):
+            if ballot > self._ledger.promised and self._is_ballot_round_plausible(ballot):
                 await self._save_paxos_state(msgspec.structs.replace(self._ledger, promised=ballot))
             return PromiseResponse(self._ledger, self.has_cluster)
 
     async def handle_accept_request(self, accepted: AcceptedProposal) -> bool:
         async with self._write_lock:
-            if accepted.ballot < self._ledger.promised or not self._is_ballot_within_round_limit(
+            if accepted.ballot < self._ledger.promised or not self._is_ballot_round_plausible(
                 accepted.ballot
             ):
                 return False
             await self._save_paxos_state(PaxosState(accepted.ballot, accepted, self._ledger.founded))
             return True
 
-    def _is_ballot_within_round_limit(self, ballot: Ballot) -> bool:
+    def _is_ballot_round_plausible(self, ballot: Ballot) -> bool:
         return ballot.round <= self._ledger.promised.round + ROUND_STEP_MAX
 
     async def apply_decided_configuration(self, configuration: Configuration) -> None:

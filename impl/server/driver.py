@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. Only this module changes the core. Every input schedules `_run_core_and_notify_observers`, at most once
+1. Only this module changes the core. Every input schedules `_run_scheduled_step`, at most once
    per turn of the event loop, so inputs that arrive together are handled as a batch.
 2. Effects that depend on the disk wait for the writer. The writer is one task that appends, in order,
    everything queued while it was busy, and then syncs once (group commit).
@@ -71,7 +71,7 @@ PROPOSAL_DELAY_NS_MAX = 50_000_000
 log = logging.getLogger("agent.raft")
 
 
-def compute_time_until_snapshot_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
+def compute_snapshot_delay_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
     """Return the time until this server's turn to snapshot a large state.
 
     Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
@@ -304,26 +304,26 @@ class Driver:
     def _schedule_core_step(self) -> None:
         if not self._is_scheduled and not self.failed.done():
             self._is_scheduled = True
-            self._loop.call_soon(self._run_core_and_notify_observers)
+            self._loop.call_soon(self._run_scheduled_step)
 
     def _on_timer(self) -> None:
         self._timer = None
         self._timer_ns = NEVER_NS
-        self._run_core_and_notify_observers()
+        self._run_scheduled_step()
 
-    def _run_core_and_notify_observers(self) -> None:
+    def _run_scheduled_step(self) -> None:
         self._is_scheduled = False
         if self.failed.done():
             return
         try:
-            self._step_core_and_execute_effects()
+            self._step_core()
             self._notify_observers()
         except Exception as error:  # see `stop_with_error`
             self.stop_with_error(error)
             return
         self._set_timer()
 
-    def _step_core_and_execute_effects(self) -> None:
+    def _step_core(self) -> None:
         now_ns = self._clock.monotonic_ns()
         if now_ns >= self.core.deadline_ns:
             self.core.tick(now_ns)
@@ -600,7 +600,7 @@ class Driver:
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
                 if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
                     await self._clock.sleep(
-                        compute_time_until_snapshot_turn_ns(
+                        compute_snapshot_delay_ns(
                             self.core.id, self.core.configuration, self._clock.wall_ns()
                         )
                     )

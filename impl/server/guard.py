@@ -84,7 +84,7 @@ log = logging.getLogger("agent.acl")
 Result = TypeVar("Result")
 
 
-class _CachedIdentity(NamedTuple):
+class _TokenCacheEntry(NamedTuple):
     identity: ResolvedToken
     since_ns: int
 
@@ -111,7 +111,7 @@ class AclGuard:
         self._request = request
         self._open_to_all = permissions.OPEN.union(open_to_all)
         self._store: Store | None = None
-        self._cache: dict[str, _CachedIdentity] = {}
+        self._cache: dict[str, _TokenCacheEntry] = {}
         """The token cache, by secret. The most recently fetched token is last."""
         self._recovery = (
             Rule("agent", config.node_name, False, Access.WRITE),
@@ -176,7 +176,7 @@ class AclGuard:
         if self._store is not None:
             store = self._store
             return lambda: self._resolve_token_from_store(store, secret)
-        identity = await self._resolve_token_from_cache_or_server(secret)
+        identity = await self._resolve_token_with_cache(secret)
         return lambda: self._get_authorizer(identity)
 
     def _resolve_token_from_store(self, store: Store, secret: str) -> Authorizer:
@@ -197,7 +197,7 @@ class AclGuard:
             return Authorizer((), allows, "primary-dc-down")
         return _compile_authorizer(identity.rules, self._acl.default_allows, identity.accessor)
 
-    async def _resolve_token_from_cache_or_server(self, secret: str) -> ResolvedToken | None:
+    async def _resolve_token_with_cache(self, secret: str) -> ResolvedToken | None:
         """Look up a token in the cache, or else ask a server.
 
         Return None if the request to the server fails and no cached result may be used. The `down_policy`
@@ -205,15 +205,17 @@ class AclGuard:
         """
         known, now_ns = self._cache.get(secret), self._ports.clock.monotonic_ns()
         if known is not None and now_ns - known.since_ns < self._acl.token_ttl_ns:
-            return self._require_unexpired(known.identity)
+            return self._require_unexpired_token(known.identity)
         if known is not None and self._acl.down_policy == "async-cache":
             self._cache[secret] = known._replace(since_ns=now_ns)
-            asking = asyncio.get_running_loop().create_task(self._fetch_identity(secret, known))
+            asking = asyncio.get_running_loop().create_task(self._fetch_and_cache_token(secret, known))
             asking.add_done_callback(lambda task: task.cancelled() or task.exception())
-            return self._require_unexpired(known.identity)
-        return await self._fetch_identity(secret, known)
+            return self._require_unexpired_token(known.identity)
+        return await self._fetch_and_cache_token(secret, known)
 
-    async def _fetch_identity(self, secret: str, cached: _CachedIdentity | None) -> ResolvedToken | None:
+    async def _fetch_and_cache_token(
+        self, secret: str, cached: _TokenCacheEntry | None
+    ) -> ResolvedToken | None:
         where = Options(self._config.primary_datacenter, "stale")
         try:
             identity = (await self._request(ResolveToken(secret, self._config.datacenter), where)).result
@@ -226,19 +228,19 @@ class AclGuard:
         self._cache.pop(secret, None)
         if identity is None:
             raise RequestFailed(NOT_FOUND, FailureCode.DENIED)
-        self._cache[secret] = _CachedIdentity(identity, self._ports.clock.monotonic_ns())
+        self._cache[secret] = _TokenCacheEntry(identity, self._ports.clock.monotonic_ns())
         if len(self._cache) > CACHED_TOKENS_MAX:
             del self._cache[next(iter(self._cache))]
-        return self._require_unexpired(identity)
+        return self._require_unexpired_token(identity)
 
-    def _require_unexpired(self, identity: ResolvedToken) -> ResolvedToken:
+    def _require_unexpired_token(self, identity: ResolvedToken) -> ResolvedToken:
         if 0 < identity.expires_ns < self._ports.clock.wall_ns():
             raise RequestFailed(NOT_FOUND, FailureCode.DENIED)
         return identity
 
     # --- Authorizing requests on a server
 
-    def route_to_primary_datacenter(self, request: Request[Any], options: Options) -> Options:
+    def route_acl_request_to_primary(self, request: Request[Any], options: Options) -> Options:
         """Return the options with which to route `request`.
 
         Only the primary datacenter stores ACL tokens, policies and roles, so a request about them gets that
@@ -294,7 +296,7 @@ class AclGuard:
         denied = tuple(permissions.find_denied_operations(command.operations, context))
         if denied:
             return Reply(txn.TransactionResult(failures=denied))
-        result, filtered = visibility.filter_transaction_outcome(await propose(command), context)  # type: ignore[arg-type]
+        result, filtered = visibility.filter_transaction_result(await propose(command), context)  # type: ignore[arg-type]
         return Reply(result, filtered=filtered)
 
 

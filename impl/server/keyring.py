@@ -112,10 +112,10 @@ class GossipKeyring:
                 raise
             return packet
 
-    def encrypt_stream(self, message: bytes) -> bytes:
+    def encrypt_stream_message(self, message: bytes) -> bytes:
         if self._keyring is None or not self._config.encrypt_verify_outgoing:
             return message
-        return self._keyring.encrypt_stream(message)
+        return self._keyring.encrypt_stream_message(message)
 
     def make_stream_reader(self) -> StreamReader | EncryptedStreamReader:
         if self._keyring is None:
@@ -136,7 +136,7 @@ class GossipKeyring:
                 return keys.build_key_list_response(self._keyring)
             self._log.info("asked to %s", question.removeprefix("_serf_").replace("-", " "))
             try:
-                changed = keys.CHANGES[question](self._keyring, keys.decode_request(payload))
+                changed = keys.CHANGES[question](self._keyring, keys.decode_keyring_request(payload))
                 await self._write_keyring_file(changed)
             except (KeyringError, MalformedMessage, OSError) as error:
                 self._log.error("the keyring was not changed: %s", error)

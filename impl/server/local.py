@@ -116,7 +116,7 @@ class LocalState:
         """
         wanted = {probe.id: probe for probe in probes}
         async with self._writing:
-            others = self._find_check_ids(service.id) - wanted.keys() if alone else set()
+            others = self._find_service_check_ids(service.id) - wanted.keys() if alone else set()
             services = {**self.services, service.id: service}
             registrars = {
                 make_service_or_check_key(service): token,
@@ -130,8 +130,8 @@ class LocalState:
                 self._uninstall_check(id_)
             for probe in wanted.values():
                 self._install_check(probe)
-            self._copy_service_name_and_tags_to_checks(service)
-        self._notify_of_registration_change()
+            self._update_checks_of_service(service)
+        self._notify_state_changed()
 
     async def deregister_service(self, id_: str) -> bool:
         """Remove a service and its checks, and return whether it existed. Raises OSError."""
@@ -139,12 +139,12 @@ class LocalState:
             if id_ not in self.services:
                 return False
             services = {other: one for other, one in self.services.items() if other != id_}
-            gone = self._find_check_ids(id_)
+            gone = self._find_service_check_ids(id_)
             await self._persist_registrations(services, self._probes, gone)
             del self.services[id_]
             for check in sorted(gone):
                 self._uninstall_check(check)
-        self._notify_of_registration_change()
+        self._notify_state_changed()
         return True
 
     async def add_check(self, probe: CheckSpec, token: str = "") -> None:
@@ -155,7 +155,7 @@ class LocalState:
                 self.services, probes, registrars={make_service_or_check_key(probe): token}
             )
             self._install_check(probe)
-        self._notify_of_registration_change()
+        self._notify_state_changed()
 
     async def remove_check(self, id_: str) -> bool:
         """Remove a check, and return whether it existed. Raises OSError."""
@@ -164,7 +164,7 @@ class LocalState:
                 return False
             await self._persist_registrations(self.services, self._probes, {id_})
             self._uninstall_check(id_)
-        self._notify_of_registration_change()
+        self._notify_state_changed()
         return True
 
     async def reload_definitions(self, config: AgentConfig) -> None:
@@ -177,7 +177,7 @@ class LocalState:
             probes = {one.id: one for one in config.checks}
             services = {one.id for one in self._config.services} - wanted.keys()
             checks = {one.id for one in self._config.checks} - probes.keys()
-            checks = (checks & self._probes.keys()).union(*map(self._find_check_ids, services))
+            checks = (checks & self._probes.keys()).union(*map(self._find_service_check_ids, services))
             left = {id_: one for id_, one in self.services.items() if id_ not in services}
             await self._persist_registrations({**left, **wanted}, {**self._probes, **probes}, checks, config)
             self._config = config
@@ -191,15 +191,15 @@ class LocalState:
                 if self._probes.get(probe.id) != probe:
                     self._install_check(probe)
             for service in wanted.values():
-                self._copy_service_name_and_tags_to_checks(service)
-        self._notify_of_registration_change()
+                self._update_checks_of_service(service)
+        self._notify_state_changed()
 
-    def _find_check_ids(self, service: str) -> set[str]:
+    def _find_service_check_ids(self, service: str) -> set[str]:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
 
-    def _copy_service_name_and_tags_to_checks(self, service: Service) -> None:
+    def _update_checks_of_service(self, service: Service) -> None:
         """Copy a service's name and tags into its checks."""
-        for id_ in self._find_check_ids(service.id):
+        for id_ in self._find_service_check_ids(service.id):
             self.checks[id_] = msgspec.structs.replace(
                 self.checks[id_], service_name=service.name, service_tags=service.tags
             )
@@ -240,7 +240,7 @@ class LocalState:
         await self._ports.disk.replace(FILE, msgspec.msgpack.encode(to_versioned_dict(kept, FORMAT_VERSION)))
         self._registration_tokens = tokens
 
-    def _notify_of_registration_change(self) -> None:
+    def _notify_state_changed(self) -> None:
         self._changes += 1
         self._changed.set()
         self.next_change.set()
@@ -336,7 +336,7 @@ class LocalState:
             self._critical_since_ns.setdefault(id_, self._ports.clock.monotonic_ns())
         if status != old.status:
             log.info("check %s is %s: %s", id_, status, re.sub(r"://[^/\s]*@", "://", output))  # no passwords
-            self._notify_of_registration_change()
+            self._notify_state_changed()
 
     async def reap_critical_services(self) -> None:
         """Periodically deregister each service that has a check which has been critical for too long.
@@ -476,9 +476,9 @@ class LocalState:
         if not self._config.acl.enabled and not (await self._send_request(changed)).result:
             log.info("synced %s to the catalog", _describe_registration(changed))
             return True
-        return await self._register_each_service_and_check(changed) and self._config.acl.enabled
+        return await self._sync_registrations_separately(changed) and self._config.acl.enabled
 
-    async def _register_each_service_and_check(self, changed: catalog.Register) -> bool:
+    async def _sync_registrations_separately(self, changed: catalog.Register) -> bool:
         """Register each service and check separately, and return whether the catalog accepted them all.
 
         Each may need its own token, and one invalid entry must not block the others.
@@ -517,7 +517,7 @@ class LocalState:
         for id_, one in self.services.items():
             if one.enable_tag_override and id_ in services and one.tags != services[id_].tags:
                 self.services[id_] = msgspec.structs.replace(one, tags=services[id_].tags)
-                self._copy_service_name_and_tags_to_checks(self.services[id_])
+                self._update_checks_of_service(self.services[id_])
 
     def close(self) -> None:
         for task in self._tasks.values():

@@ -220,7 +220,7 @@ class RaftMembershipManager:
         alive = self._list_servers_with_status("alive")
         change = choose_configuration_change(
             configuration,
-            self._build_cluster_view(alive, row.autopilot),
+            self._build_server_health_view(alive, row.autopilot),
             remove_dead_servers=row.autopilot.cleanup_dead_servers,
             voters_min=row.autopilot.min_quorum,
         )
@@ -239,7 +239,7 @@ class RaftMembershipManager:
             None,
         )
 
-    def _build_cluster_view(
+    def _build_server_health_view(
         self, alive: Sequence[ServerInfo], autopilot: AutopilotConfig
     ) -> ServerHealthView:
         core, now_ns = self._driver.core, self._ports.clock.monotonic_ns()
@@ -254,7 +254,7 @@ class RaftMembershipManager:
             gone=frozenset(
                 {server.id for server in self._list_servers_with_status("left")} | self._forgotten
             ),
-            steady=self._stability.record_health_and_find_promotable(
+            steady=self._stability.update_promotable_servers(
                 self._assess_non_voter_health(here, now_ns), autopilot, now_ns
             ),
         )
@@ -273,9 +273,9 @@ class RaftMembershipManager:
                 )
         except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
-            return self._log_why_server_not_added(server, "unreachable", why)
+            return self._refuse_to_add_server(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
-            return self._log_why_server_not_added(
+            return self._refuse_to_add_server(
                 server, "mistaken", f"{server.address_text} is {identity.id} of {identity.datacenter}"
             )
         core = self._driver.core
@@ -287,11 +287,11 @@ class RaftMembershipManager:
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
             why = f"it belongs to another cluster ({identity.cluster}): empty its data directory to add it"
-            return self._log_why_server_not_added(server, "foreign", why)
+            return self._refuse_to_add_server(server, "foreign", why)
         self._refused.pop(server.id, None)
         return True
 
-    def _log_why_server_not_added(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
+    def _refuse_to_add_server(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
         """Log the message `why`, which explains why `server` is not added to Raft. Always return False.
 
         `obstacle` is the kind of reason. Nothing is logged if the server was last refused for the same kind

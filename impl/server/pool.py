@@ -130,14 +130,15 @@ class Pool:
         await asyncio.shield(self._left)
 
     def fire_event(self, name: str, payload: bytes) -> None:
-        """Send a user event to all members, this one included. Raises TooLarge."""
+        """Send a user event to all members, this one included. Raises PayloadTooLarge."""
         self.gossip.send_user_event(name, payload, False, self.now_ns())
         self.process_effects()
 
     async def send_query_and_collect_responses(
         self, name: str, payload: bytes, relay_factor: int
     ) -> QueryResult:
-        """Send a Serf query to all members, and return the responses that arrive in time. Raises TooLarge."""
+        """Send a Serf query to all members, and return the responses that arrive in time. Raises
+        PayloadTooLarge."""
         question = self.gossip.send_query(name, payload, relay_factor, self.now_ns())
         future: asyncio.Future[QueryResult] = asyncio.get_running_loop().create_future()
         self._asking[question] = future
@@ -159,7 +160,7 @@ class Pool:
         return member.tags
 
     def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace this member's tags, and broadcast the change. Raises TooLarge."""
+        """Replace this member's tags, and broadcast the change. Raises PayloadTooLarge."""
         self.gossip.set_tags(tags, self.now_ns())
         self.process_effects()
 
@@ -322,7 +323,7 @@ class _GossipStreamProtocol(asyncio.Protocol):
         if peer:  # None if the peer has already disconnected
             self.source = (peer[0], peer[1])
         if self._effect is not None:
-            self._transport.write(self._pool.keys.encrypt_stream(self._effect.request))
+            self._transport.write(self._pool.keys.encrypt_stream_message(self._effect.request))
             return
         self._pool.track_incoming_stream(self)
         deadline_ns = self._pool.now_ns() + self._pool.gossip.config.stream_timeout_ns
@@ -356,7 +357,7 @@ class _GossipStreamProtocol(asyncio.Protocol):
     def _respond_and_close(self, message: bytes) -> None:
         assert self._transport is not None
         if message:
-            self._transport.write(self._pool.keys.encrypt_stream(message))
+            self._transport.write(self._pool.keys.encrypt_stream_message(message))
         self._transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:

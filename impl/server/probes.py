@@ -30,7 +30,7 @@ import msgspec
 
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.records import CRITICAL, PASSING, WARNING, CheckSpec
-from splitbrain.impl.tls.stream import Session, TlsProtocol
+from splitbrain.impl.tls.stream import TlsProtocol, TlsSession
 
 SECOND_NS = 1_000_000_000
 TIMEOUT_NS = 10 * SECOND_NS
@@ -65,11 +65,11 @@ async def _run_http_check(probe: CheckSpec, ports: Ports) -> CheckResult:
         if status not in REDIRECTS or not location or probe.disable_redirects:
             output = f"HTTP {probe.method} {probe.http}: {status} Output: {text}"
             return PASSING if 200 <= status < 300 else WARNING if status == 429 else CRITICAL, output
-        step = _build_redirected_check(step, status, location)
+        step = _apply_http_redirect(step, status, location)
     raise ValueError(f"stopped after {REQUESTS_MAX} redirects")
 
 
-def _build_redirected_check(probe: CheckSpec, status: int, location: str) -> CheckSpec:
+def _apply_http_redirect(probe: CheckSpec, status: int, location: str) -> CheckSpec:
     url = urljoin(probe.http, location)
     if urlsplit(url).hostname != urlsplit(probe.http).hostname:  # headers may hold credentials
         probe = msgspec.structs.replace(probe, header={}, tls_server_name="")
@@ -87,7 +87,7 @@ async def _send_http_request(probe: CheckSpec, ports: Ports) -> tuple[int, str, 
     tls = None
     if secure:
         context = _make_tls_context(verify=not probe.tls_skip_verify)
-        session = Session(context, server_side=False, server_name=probe.tls_server_name or host)
+        session = TlsSession(context, server_side=False, server_name=probe.tls_server_name or host)
         tls = TlsProtocol(answer, session, greeting=b"")
     transport = await ports.network.connect(lambda: tls or answer, await _resolve_address(host, port))
     try:

@@ -104,7 +104,7 @@ class NonVoterStabilityTracker:
         self._heartbeats_ns = heartbeats_ns
         self._healthy_since_ns: dict[str, int] = {}
 
-    def record_health_and_find_promotable(
+    def update_promotable_servers(
         self, non_voters: Iterable[NonVoterHealth], autopilot: AutopilotConfig, now_ns: int
     ) -> frozenset[str]:
         """Record the non-voters' health, and return the ids of those that are ready for promotion."""

@@ -143,7 +143,7 @@ class Router:
         self._bootstrapper = bootstrapper
         self._queries = QueryExecutor(driver, self._ports)
         driver.observers.leadership.append(self._on_leadership_changed)
-        self._wake_waiting_retries()
+        self._wake_retrying_requests()
 
     def on_members_changed(self, alive: set[Address], failed: set[Address]) -> None:
         """Update the addresses of live and failed servers from gossip, and abandon calls to the failed
@@ -154,7 +154,7 @@ class Router:
             )
         if alive != self._alive:
             self._alive = alive
-            self._wake_waiting_retries()
+            self._wake_retrying_requests()
 
     def close(self) -> None:
         self._clients.close()
@@ -163,7 +163,7 @@ class Router:
         """Route a request and return its reply. Raises RequestFailed with Consul's error text."""
         self.requests += 1
         if self.guard is not None and self._config.server:
-            options = self.guard.route_to_primary_datacenter(request, options)
+            options = self.guard.route_acl_request_to_primary(request, options)
         reply = await self._request_with_retries(request, options)
         max_stale_ns = options.max_stale_ns
         if max_stale_ns and reply.last_contact_ms * 1_000_000 > max_stale_ns:
@@ -227,7 +227,7 @@ class Router:
                 pass
             left = deduct_time_waited(options, clock.monotonic_ns() - began_ns)
 
-    def _wake_waiting_retries(self) -> None:
+    def _wake_retrying_requests(self) -> None:
         """Wake all requests that are waiting to retry."""
         self._changed.set()
         self._changed = asyncio.Event()
@@ -361,7 +361,7 @@ class Router:
         core = self._driver.core
         if self._forwarding_to is not None and self._forwarding_to[:2] != (core.leader, core.term):
             self._abandon_calls_to_old_leader()
-        self._wake_waiting_retries()
+        self._wake_retrying_requests()
 
     def _abandon_calls_to_old_leader(self) -> None:
         """Abandon the calls to the previous leader, which was deposed or has a new address."""

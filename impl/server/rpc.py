@@ -332,7 +332,7 @@ class _RpcClient:
     async def call(
         self, request: Request[Any], options: Options, forwarded: bool, timeout_ns: int
     ) -> Reply[Any]:
-        frames = self._frames or await self._await_shared_connection()
+        frames = self._frames or await self._wait_for_connection()
         if self._end or not frames.is_open:  # it closed before this task resumed
             raise ServerUnreachable(f"{self._name}: {self._end or 'closed'}")
         try:
@@ -356,7 +356,7 @@ class _RpcClient:
             if self._waiting.pop(call_id, None) is not None:
                 frames.send(_encode(RpcCancellation(call_id)))
 
-    async def _await_shared_connection(self) -> FramedConnection:
+    async def _wait_for_connection(self) -> FramedConnection:
         """Connect to the server, and return the connection.
 
         Concurrent callers share one connection attempt. The attempt continues if a caller is cancelled.
@@ -423,7 +423,7 @@ class _RpcClient:
         if not has_immutable_result(type(request)):
             return decode_result(request, data)
         came = bytes(data)
-        return self._result_cache.get(_encode(request), came, lambda: decode_result(request, came))
+        return self._result_cache.get_or_compute(_encode(request), came, lambda: decode_result(request, came))
 
     def _reassemble_response(self, part: ResponsePart) -> bytearray | None:
         """Buffer one part of a long response, and return the whole response after the last part."""

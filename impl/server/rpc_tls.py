@@ -14,7 +14,7 @@ from typing import Final
 
 from splitbrain.impl.ports import Address, Listener, Network
 from splitbrain.impl.tls.settings import TlsContexts
-from splitbrain.impl.tls.stream import Session, TlsProtocol
+from splitbrain.impl.tls.stream import TlsProtocol, TlsSession
 
 TLS: Final = 3
 
@@ -24,7 +24,7 @@ def build_certificate_name(datacenter: str, domain: str) -> str:
     return f"server.{datacenter}.{domain.rstrip('.')}"
 
 
-def has_server_certificate(session: Session, datacenter: str, domain: str) -> bool:
+def has_server_certificate(session: TlsSession, datacenter: str, domain: str) -> bool:
     """Return whether the peer's certificate is that of a server of this datacenter."""
     name = build_certificate_name(datacenter, domain).lower()
     accepted = (name, f"*.{name.partition('.')[2]}")
@@ -60,7 +60,7 @@ class NetworkWithOutgoingTls:
         if contexts.rpc_out is None:
             return await self._network.connect(factory, address)
         name = build_certificate_name(self._datacenter_of(address), self._domain)
-        session = Session(
+        session = TlsSession(
             contexts.rpc_out,
             server_side=False,
             server_name=name if contexts.verifies_server_hostname else None,

@@ -13,7 +13,7 @@ from splitbrain.impl.features import COMMANDS, QUERIES
 from splitbrain.impl.net.connection_limit import ConnectionLimiter
 from splitbrain.impl.ports import Listener, Ports, Timer
 from splitbrain.impl.raft import decode_message
-from splitbrain.impl.raft.membership import ERA, count_recoveries
+from splitbrain.impl.raft.membership import ERA, count_manual_recoveries
 from splitbrain.impl.raft.messages import AppendReply
 from splitbrain.impl.server import bootstrap, membership
 from splitbrain.impl.server.driver import Driver
@@ -22,7 +22,7 @@ from splitbrain.impl.server.rpc import RpcHandler, RpcServer
 from splitbrain.impl.server.rpc_tls import TLS, has_server_certificate
 from splitbrain.impl.state.requests import make_union_decoder
 from splitbrain.impl.tls.settings import TlsContexts
-from splitbrain.impl.tls.stream import Session, TlsTransport
+from splitbrain.impl.tls.stream import TlsSession, TlsTransport
 from splitbrain.impl.tls.stream import explain_tls_error as explain_tls
 
 TERM_STEP_MAX = 2**24
@@ -151,7 +151,7 @@ def _is_plausible_term_after_recovery(term: int, own_term: int) -> bool:
     Each recovery moves a server to a new range of terms, far above the previous range. `own_term` is this
     server's term.
     """
-    far = count_recoveries(term) - count_recoveries(own_term)
+    far = count_manual_recoveries(term) - count_manual_recoveries(own_term)
     return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
 
 
@@ -164,7 +164,7 @@ class _Connection(FramedConnection):
         self._deadline: Timer | None = None
         self._counted_address: str | None = None
         """The peer's IP address, if the connection counts toward the limit per client."""
-        self.session: Session | None = None
+        self.session: TlsSession | None = None
         """The TLS session; None on a plaintext connection."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -205,10 +205,10 @@ class _Connection(FramedConnection):
                 "it speaks TLS, and this agent has no certificate (tls.internal_rpc.cert_file)"
             )
         elif self._transport is not None:
-            self.session = Session(context, server_side=True)
+            self.session = TlsSession(context, server_side=True)
             self._transport = TlsTransport(self._transport, self.session)
 
-    def _decrypt(self, session: Session, data: bytes) -> bytes:
+    def _decrypt(self, session: TlsSession, data: bytes) -> bytes:
         transport = cast(TlsTransport, self._transport)
         try:
             return session.decrypt_received_bytes(data)

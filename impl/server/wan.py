@@ -219,7 +219,7 @@ class WanPool:
                 )
             logged = failed
             pause_ns = min(2 * pause_ns, FLOOD_INTERVAL_NS) if failed else FLOOD_RETRY_NS
-            await self._wait_for_auto_join_request(pause_ns if failed else FLOOD_INTERVAL_NS)
+            await self._wait_for_auto_join_wakeup(pause_ns if failed else FLOOD_INTERVAL_NS)
 
     def _log_datacenter_name_conflicts(self) -> None:
         """Log an error for each WAN member from another cluster that uses the same datacenter name as this
@@ -252,7 +252,7 @@ class WanPool:
             and 0 < int(port) < 65536
         ]
 
-    async def _wait_for_auto_join_request(self, timeout_ns: int) -> None:
+    async def _wait_for_auto_join_wakeup(self, timeout_ns: int) -> None:
         clock = self._ports.clock
         timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._flood_requested.set)
         try:

@@ -64,7 +64,7 @@ def parse_settings(data: bytes, source: str, file_format: str, warnings: list[st
         return {}
     objects = _parse_hcl_or_json(text, source, file_format)
     _check_number_ranges(objects, source)
-    return validate_and_flatten(objects, source, warnings)
+    return flatten_and_validate_settings(objects, source, warnings)
 
 
 def _decode_text(data: bytes, source: str) -> str:
@@ -119,7 +119,7 @@ def _check_number_ranges(objects: dict[str, Any], source: str) -> None:
             raise BrokenConfig(f"{source}: {name}: the number does not fit into 64 bits")
 
 
-def validate_and_flatten(parsed: dict[str, Any], source: str, warnings: list[str]) -> Settings:
+def flatten_and_validate_settings(parsed: dict[str, Any], source: str, warnings: list[str]) -> Settings:
     """Validate and flatten a parsed file into settings. Raises BrokenConfig, which lists the problems."""
     settings: Settings = {}
     old: Settings = {}

@@ -83,7 +83,7 @@ def _define_renamed_key(key: str, kind: ValueType, *, secret: bool = False) -> K
     return KeyDefinition(kind, f"now {key}", now=key, secret=secret)
 
 
-def _define_token_key(about: str) -> KeyDefinition:
+def _define_acl_token_key(about: str) -> KeyDefinition:
     return replace(_define_text_key(about), secret=True)
 
 
@@ -345,14 +345,16 @@ KEYS: dict[str, KeyDefinition] = {
     ),
     "acl.enable_token_persistence": _define_bool_key("Persist the tokens that are set through the API"),
     "acl.msp_disable_bootstrap": _define_ignored_key(ENTERPRISE, SWITCH, False),
-    "acl.tokens.initial_management": _define_token_key("The initial management token"),
-    "acl.tokens.agent_recovery": _define_token_key(
+    "acl.tokens.initial_management": _define_acl_token_key("The initial management token"),
+    "acl.tokens.agent_recovery": _define_acl_token_key(
         "A token for this agent alone, which works without servers"
     ),
-    "acl.tokens.agent": _define_token_key("The token for the agent's own requests"),
-    "acl.tokens.default": _define_token_key("The token for DNS, and for requests without a token"),
-    "acl.tokens.replication": _define_token_key("A server's token for requests to the primary datacenter"),
-    "acl.tokens.config_file_service_registration": _define_token_key(
+    "acl.tokens.agent": _define_acl_token_key("The token for the agent's own requests"),
+    "acl.tokens.default": _define_acl_token_key("The token for DNS, and for requests without a token"),
+    "acl.tokens.replication": _define_acl_token_key(
+        "A server's token for requests to the primary datacenter"
+    ),
+    "acl.tokens.config_file_service_registration": _define_acl_token_key(
         "The token for services that files define"
     ),
     "acl.tokens.managed_service_provider": _define_ignored_key(ENTERPRISE, OBJECTS),

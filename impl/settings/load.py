@@ -109,7 +109,7 @@ class _SettingsReader:
             raise BrokenConfig(f"{key}: {value} is less than {least}")
         return value
 
-    def get_size(self, key: str, default: int) -> int:
+    def get_size_limit(self, key: str, default: int) -> int:
         """Return a setting that limits the size of replicated data, in bytes.
 
         Raises BrokenConfig if the limit is negative, or is more than one server can send to another.
@@ -301,8 +301,8 @@ def _build_config(
         enable_script_checks=scripts,
         enable_local_script_checks=read.get_bool("enable_local_script_checks", scripts),
         session_ttl_ns_min=read.get_duration("session_ttl_min", AgentConfig.session_ttl_ns_min),
-        kv_max_value_size=read.get_size("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
-        txn_max_req_len=read.get_size("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
+        kv_max_value_size=read.get_size_limit("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
+        txn_max_req_len=read.get_size_limit("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
         http_max_conns_per_client=max(
             0, read.get("limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client)
         ),

@@ -26,25 +26,25 @@ from splitbrain.impl.server.leadership import LeaderTaskSupervisor
 from splitbrain.impl.state import Command, StateMachine, encode_command
 
 
-class RequestEffectLog(Protocol):
+class WriteTrackerLike(Protocol):
     """The simulator's record of which writes were requested and which were applied
     (`harness.worlds.sim.ledger`). The simulator uses it to check that failed operations have no effect."""
 
     def record_request(self, change: Hashable) -> None: ...
 
-    def record_system_write_request(self, change: Hashable) -> None: ...
+    def record_internal_write_request(self, change: Hashable) -> None: ...
 
-    def record_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
+    def record_applied_write(self, change: Hashable, effect: Hashable, description: str) -> None: ...
 
 
-class RequestAndEffectReporter:
-    """An observer of a simulated cluster's agents. It tells a `RequestEffectLog` when a write is requested
+class WriteObserver:
+    """An observer of a simulated cluster's agents. It tells a `WriteTrackerLike` when a write is requested
     and when a write is applied.
 
     It adds no suspension point to the agents, so it does not affect scheduling.
     """
 
-    def __init__(self, ledger: RequestEffectLog) -> None:
+    def __init__(self, ledger: WriteTrackerLike) -> None:
         self._ledger = ledger
         self._numbers = count()
         """A source of ids for effects that happen on a single node."""
@@ -53,7 +53,7 @@ class RequestAndEffectReporter:
         """Wrap the agent factory `make` so that its agents report their requests and effects."""
 
         def make_observed_agent(*arguments: Any) -> Agent:
-            agent = make(*arguments, leadership=self._make_observed_supervisor_class(node))
+            agent = make(*arguments, leadership=self._instrument_leader_task_supervisor(node))
             self._observe_requests(agent)
             self._observe_events(agent, node)
             self._observe_services(agent, node)
@@ -71,16 +71,20 @@ class RequestAndEffectReporter:
                 before = store[kv.PAIRS].index, store.generation
                 result = super().apply(index, data)
                 if (store[kv.PAIRS].index, store.generation) != before:
-                    ledger.record_effect(data, (datacenter, index), f"{node} applied it as log entry {index}")
+                    ledger.record_applied_write(
+                        data, (datacenter, index), f"{node} applied it as log entry {index}"
+                    )
                 return result
 
         return ObservedStateMachine
 
-    def _make_observed_supervisor_class(self, node: str) -> type[LeaderTaskSupervisor]:
+    def _instrument_leader_task_supervisor(self, node: str) -> type[LeaderTaskSupervisor]:
         ledger, numbers = self._ledger, self._numbers
 
         def on_session_renewed(id_: str) -> None:
-            ledger.record_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
+            ledger.record_applied_write(
+                sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}"
+            )
 
         class ObservedLeadership(LeaderTaskSupervisor):
             def __init__(self, driver: Driver, *others: Any) -> None:
@@ -89,7 +93,7 @@ class RequestAndEffectReporter:
 
             async def apply(self, command: Command[Any]) -> Any:
                 # The entry that expires a session equals the one with which a client destroys it.
-                ledger.record_system_write_request(encode_command(command))
+                ledger.record_internal_write_request(encode_command(command))
                 return await super().apply(command)
 
         return ObservedLeadership
@@ -113,7 +117,7 @@ class RequestAndEffectReporter:
         receive = agent.events.add_gossip_event
 
         def record_and_receive_event(received: gossip.UserEvent) -> None:
-            self._ledger.record_effect(received.payload, "delivery", f"{node} delivered the event")
+            self._ledger.record_applied_write(received.payload, "delivery", f"{node} delivered the event")
             receive(received)
 
         agent.events.add_gossip_event = record_and_receive_event  # type: ignore[method-assign]
@@ -125,12 +129,12 @@ class RequestAndEffectReporter:
         async def record_and_register_service(service: catalog.Service, *others: Any, **options: Any) -> None:
             ledger.record_request(change := next(self._numbers))
             await register(service, *others, **options)
-            ledger.record_effect(change, change, f"{node} registered {service.id}")
+            ledger.record_applied_write(change, change, f"{node} registered {service.id}")
 
         async def record_and_deregister_service(id_: str) -> bool:
             ledger.record_request(change := next(self._numbers))
             if existed := await deregister(id_):
-                ledger.record_effect(change, change, f"{node} deregistered {id_}")
+                ledger.record_applied_write(change, change, f"{node} deregistered {id_}")
             return existed
 
         local.register_service = record_and_register_service  # type: ignore[method-assign]

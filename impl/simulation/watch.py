@@ -20,7 +20,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.simulation.effects import RequestAndEffectReporter, RequestEffectLog
+from splitbrain.impl.simulation.effects import WriteObserver, WriteTrackerLike
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
 from splitbrain.impl.simulation.steps import StepRecorder
@@ -59,7 +59,7 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
         self._nodes: dict[str, str] = {}
         """Maps Raft server ids to node names."""
         self._steps: StepRecorder | None = None
-        self._effects: RequestAndEffectReporter | None = None
+        self._effects: WriteObserver | None = None
 
     @property
     def committed_entry_count(self) -> int:
@@ -77,10 +77,10 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
         """
         return () if self._steps is None else self._steps.export_steps()
 
-    def report_to(self, ledger: RequestEffectLog) -> None:
+    def report_to(self, ledger: WriteTrackerLike) -> None:
         """Make agents report requested and applied writes to `ledger`. This affects only the agents that
         start after this call."""
-        self._effects = RequestAndEffectReporter(ledger)
+        self._effects = WriteObserver(ledger)
 
     def on_process_start(self, node: str, program: AgentRunnerLike) -> None:
         """Attach the invariant checkers to the agent that `program` is about to start on `node`.

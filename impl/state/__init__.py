@@ -22,7 +22,7 @@ from splitbrain.impl.state.requests import (
     Unsigned,
     encode_command,
 )
-from splitbrain.impl.state.store import Schema, Store, Table
+from splitbrain.impl.state.store import Store, Table, TableSchema
 from splitbrain.impl.state.watches import Watch, WatchRegistry
 
 __all__ = [
@@ -33,12 +33,12 @@ __all__ = [
     "IncrementalCommand",
     "IndexOutOfOrder",
     "Query",
-    "Schema",
     "StateError",
     "StateMachine",
     "StateView",
     "Store",
     "Table",
+    "TableSchema",
     "Unsigned",
     "Watch",
     "WatchRegistry",

@@ -10,7 +10,7 @@ needs about as much extra memory as the values occupy.
 An encoded snapshot is a sequence of msgpack messages, each preceded by its length as a little-endian u32:
 a header, and then chunks of rows, table by table. Equal states have equal snapshots. A table that never had a
 row is omitted, so that a server which does not know that table yet can read the snapshot. Version 1 differs
-only in its header, which `_HeaderV1` converts on reading.
+only in its header, which `_SnapshotHeaderV1` converts on reading.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from splitbrain.impl.state.requests import (
     compute_encoded_command_prefix,
     make_union_decoder,
 )
-from splitbrain.impl.state.store import Schema, Store
+from splitbrain.impl.state.store import Store, TableSchema
 
 SNAPSHOT_VERSION = 2
 
@@ -51,7 +51,7 @@ class _TableSummary(msgspec.Struct, frozen=True):
     index: int
 
 
-class _Header(msgspec.Struct, frozen=True):
+class _SnapshotHeader(msgspec.Struct, frozen=True):
     """The first message of an encoded snapshot. Changing its fields needs a new format version, except for
     adding a field with a default."""
 
@@ -60,7 +60,7 @@ class _Header(msgspec.Struct, frozen=True):
     tables: tuple[_TableSummary, ...] = ()
 
 
-class _HeaderV1(msgspec.Struct, frozen=True):
+class _SnapshotHeaderV1(msgspec.Struct, frozen=True):
     """The snapshot header of format version 1. That version had only two tables: the key/value pairs,
     followed by their tombstones."""
 
@@ -69,11 +69,11 @@ class _HeaderV1(msgspec.Struct, frozen=True):
     tombstones: int
     table_index: int
 
-    def to_current_version(self) -> _Header:
+    def to_current_version(self) -> _SnapshotHeader:
         # Version 1 has one index for both tables. No query reads the index of the tombstones' table.
         pairs = _TableSummary("pairs", self.pairs, self.table_index)
         tombstones = _TableSummary("tombstones", self.tombstones, self.table_index)
-        return _Header(SNAPSHOT_VERSION, self.last_applied, (pairs, tombstones))
+        return _SnapshotHeader(SNAPSHOT_VERSION, self.last_applied, (pairs, tombstones))
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ class StateView:
     _tables: list[tuple[str, int, list[Any]]]
     """The name, index and rows of each table."""
 
-    def without_table(self, schema: Schema[Any]) -> StateView:
+    def without_table(self, schema: TableSchema[Any]) -> StateView:
         """Return a copy of this view without the table of `schema`."""
         return StateView(self.last_applied, [table for table in self._tables if table[0] != schema.name])
 
@@ -97,7 +97,9 @@ class StateView:
         """Yield the encoded snapshot in chunks, so that the caller can do other work in between."""
         contents = tuple(_TableSummary(name, len(rows), index) for name, index, rows in self._tables)
         encoder = msgspec.msgpack.Encoder()
-        yield _add_length_prefix(encoder.encode(_Header(SNAPSHOT_VERSION, self.last_applied, contents)))
+        yield _add_length_prefix(
+            encoder.encode(_SnapshotHeader(SNAPSHOT_VERSION, self.last_applied, contents))
+        )
         for _, _, rows in self._tables:
             for start in range(0, len(rows), ROWS_PER_CHUNK):
                 yield _add_length_prefix(encoder.encode(rows[start : start + ROWS_PER_CHUNK]))
@@ -106,7 +108,7 @@ class StateView:
 class StateMachine:
     """The replicated state of one server. It is not thread-safe, but its `StateView`s are."""
 
-    def __init__(self, schemas: Sequence[Schema[Any]], commands: Sequence[type[AnyCommand]]) -> None:
+    def __init__(self, schemas: Sequence[TableSchema[Any]], commands: Sequence[type[AnyCommand]]) -> None:
         self.store = Store(schemas)
         self.last_applied = 0
         self._decoder = make_union_decoder(commands)
@@ -150,7 +152,7 @@ class StateMachine:
             raise GarbledCommand(index, str(error)) from None
         result = command.apply(self.store, index)
         self.last_applied = index
-        self.store.wake_watches_of_changed_keys()
+        self.store.wake_triggered_watches()
         return result
 
     def advance_last_applied(self, index: int) -> None:
@@ -221,7 +223,7 @@ class SnapshotRowBatch(NamedTuple):
     """The encoded size of the rows."""
 
 
-def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Iterator[SnapshotRowBatch]]:
+def read_snapshot(schemas: Sequence[TableSchema[Any]], data: bytes) -> tuple[int, Iterator[SnapshotRowBatch]]:
     """Return (last applied index, batches) for the encoded snapshot `data`.
 
     `batches` is an iterator that decodes the rows lazily, table by table. Each table's first batch has no
@@ -232,10 +234,10 @@ def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Ite
     if first is None:
         raise GarbledSnapshot("it is empty")
     header = _read_header(first)
-    return header.last_applied, _read_chunks(schemas, header, messages, len(data))
+    return header.last_applied, _read_row_batches(schemas, header, messages, len(data))
 
 
-def _read_header(message: memoryview) -> _Header:
+def _read_header(message: memoryview) -> _SnapshotHeader:
     """Decode the header of any known version. Raises GarbledSnapshot."""
     version = read_version(message, msgspec.msgpack.decode)
     if version > SNAPSHOT_VERSION:
@@ -246,14 +248,14 @@ def _read_header(message: memoryview) -> _Header:
         raise GarbledSnapshot(f"there is no format version {version}")
     try:
         if version == 1:
-            return msgspec.msgpack.decode(message, type=_HeaderV1).to_current_version()
-        return msgspec.msgpack.decode(message, type=_Header)
+            return msgspec.msgpack.decode(message, type=_SnapshotHeaderV1).to_current_version()
+        return msgspec.msgpack.decode(message, type=_SnapshotHeader)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise GarbledSnapshot(str(error)) from None
 
 
-def _read_chunks(
-    schemas: Sequence[Schema[Any]], header: _Header, messages: Iterator[memoryview], size: int
+def _read_row_batches(
+    schemas: Sequence[TableSchema[Any]], header: _SnapshotHeader, messages: Iterator[memoryview], size: int
 ) -> Iterator[SnapshotRowBatch]:
     kinds: dict[str, Any] = {schema.name: types.GenericAlias(list, schema.row) for schema in schemas}
     for table in header.tables:

@@ -18,7 +18,7 @@ class ResultCache:
         self._entries: dict[object, tuple[object, Any]] = {}
         """The (version, result) pair of each query, least recently used first."""
 
-    def get(self, query: object, version: object, make: Callable[[], Answer]) -> Answer:
+    def get_or_compute(self, query: object, version: object, make: Callable[[], Answer]) -> Answer:
         """Return the result cached for this query and version. If there is none, compute it with `make`
         and cache it. Do not modify the result."""
         entry = self._entries.pop(query, None)

@@ -1,6 +1,6 @@
 """The tables of the replicated state, with watches and transactions.
 
-    PAIRS = Schema("pairs", Pair, attrgetter("key"))
+    PAIRS = TableSchema("pairs", Pair, attrgetter("key"))
 
     store[PAIRS].put(index, pair)
     pair = store[PAIRS].get("a")
@@ -34,7 +34,7 @@ ROWS_FREED_PER_STEP = 4096
 """The number of replaced rows to free in one step, which takes about a millisecond."""
 
 
-class Schema(Generic[Row]):
+class TableSchema(Generic[Row]):
     """The definition of a table. Schemas are compared by identity."""
 
     __slots__ = ("key", "name", "row", "watched")
@@ -56,7 +56,7 @@ class Schema(Generic[Row]):
 class Table(Generic[Row]):
     """A table of rows sorted by key. Only commands may change it."""
 
-    def __init__(self, schema: Schema[Row], store: Store) -> None:
+    def __init__(self, schema: TableSchema[Row], store: Store) -> None:
         self.schema = schema
         self.watches = WatchRegistry(store.touched)
         self.index = 0
@@ -163,9 +163,9 @@ Registration = tuple[Callable[[str, Callable[[], None]], Watch], str]
 class Store:
     """All tables of the state, looked up by schema. It is not thread-safe."""
 
-    def __init__(self, schemas: Sequence[Schema[Any]]) -> None:
+    def __init__(self, schemas: Sequence[TableSchema[Any]]) -> None:
         self.touched: dict[Watch, None] = {}
-        """The watches that the next `wake_watches_of_changed_keys` will wake, as an ordered set."""
+        """The watches that the next `wake_triggered_watches` will wake, as an ordered set."""
         self.undo: list[tuple[Table[Any], str, Any]] | None = None
         """The undo log since `begin_transaction`, as (table, key, old row), oldest first; None outside a
         transaction."""
@@ -181,9 +181,9 @@ class Store:
         steps."""
         self.generation = 0
         """The number of times that a command has replaced the whole state."""
-        self._tables: dict[Schema[Any], Table[Any]] = {schema: Table(schema, self) for schema in schemas}
+        self._tables: dict[TableSchema[Any], Table[Any]] = {schema: Table(schema, self) for schema in schemas}
 
-    def __getitem__(self, schema: Schema[Row]) -> Table[Row]:
+    def __getitem__(self, schema: TableSchema[Row]) -> Table[Row]:
         table: Table[Row] = self._tables[schema]
         return table
 
@@ -225,7 +225,7 @@ class Store:
         finally:
             self.seen = None
 
-    def wake_watches_of_changed_keys(self) -> None:
+    def wake_triggered_watches(self) -> None:
         """Run the callbacks of the watches whose keys have changed since the last call."""
         if self.touched:
             touched = list(self.touched)
@@ -237,7 +237,7 @@ class Store:
         """Run the callbacks of all watches and clear the result cache. Call this when the whole state or
         the leader may have changed."""
         self._invalidate_cache_and_watches()
-        self.wake_watches_of_changed_keys()
+        self.wake_triggered_watches()
 
     def free_replaced_rows(self) -> Iterator[None]:
         """Free the rows that a restore has replaced, a few per step, so that the caller can do other work."""

@@ -88,7 +88,7 @@ class WatchRegistry:
         return sum(len(waiting) for registry in registries for waiting in registry.values())
 
     def mark_key_changed(self, key: str) -> None:
-        """Record that `key` has changed, so that the next `Store.wake_watches_of_changed_keys` wakes the
+        """Record that `key` has changed, so that the next `Store.wake_triggered_watches` wakes the
         watches on that key and on its prefixes."""
         if self._on_key:
             self._touched.update(self._on_key.get(key, {}))

@@ -32,7 +32,7 @@ def format_segment_file_name(number: int) -> str:
 
 
 @dataclass(slots=True)
-class LiveSegment:
+class RetainedSegment:
     """Bookkeeping for a segment file that is still part of the log.
 
     The file's size decides when a new segment is started. The index of its last entry decides when the file
@@ -90,7 +90,7 @@ class ReplayResult:
 
     restored: RestoredState
     terms: LogTerms
-    segments: list[LiveSegment]
+    segments: list[RetainedSegment]
     """The live segments, oldest first; empty for a new data directory."""
     next_batch: int
     newest: bytes
@@ -151,7 +151,7 @@ def replay_snapshot_and_log(disk: Disk, trailing_entries: int) -> ReplayResult:
     newest_data = _read_file(disk, format_segment_file_name(numbers[-1]))
     oldest = decode_segment_header(format_segment_file_name(numbers[-1]), newest_data, numbers[-1]).oldest
     log = _ReplayedLog()
-    segments: list[LiveSegment] = []
+    segments: list[RetainedSegment] = []
     next_batch: int | None = None
     cut: TornTail | None = None
     for number in range(oldest, numbers[-1] + 1):
@@ -164,7 +164,7 @@ def replay_snapshot_and_log(disk: Disk, trailing_entries: int) -> ReplayResult:
             why = f"the next batch here is {next_batch}, but {file} begins with batch {header.first_batch}"
             raise CorruptData(format_segment_file_name(number - 1), segments[-1].size, why)
         batches, next_batch, size, cut = decode_segment(file, data, header, newest=number == numbers[-1])
-        segment = LiveSegment(number, size)
+        segment = RetainedSegment(number, size)
         for offset, batch in batches:
             log.apply_batch(file, offset, batch)
             segment.record_batch(0, batch.entries)

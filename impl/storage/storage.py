@@ -44,8 +44,8 @@ from splitbrain.impl.storage.format import (
 )
 from splitbrain.impl.storage.replay import (
     SNAPSHOT_FILE,
-    LiveSegment,
     ReplayResult,
+    RetainedSegment,
     format_segment_file_name,
     replay_snapshot_and_log,
 )
@@ -189,7 +189,7 @@ class Storage:
         newest.record_batch(len(data), batch.entries)
 
     async def _begin_segment(
-        self, kept: list[LiveSegment], snapshot_position: tuple[int, int] | None
+        self, kept: list[RetainedSegment], snapshot_position: tuple[int, int] | None
     ) -> None:
         """Create a new segment file, and write the pending records to it.
 
@@ -202,7 +202,7 @@ class Storage:
         data = encode_segment_header(header) + encode_batch(batch, number, self._next_batch)
         await self._replace_file(format_segment_file_name(number), data)
         self._next_batch += 1
-        segment = LiveSegment(number)
+        segment = RetainedSegment(number)
         segment.record_batch(len(data), batch.entries)
         self._segments = [*kept, segment]
 

@@ -59,18 +59,18 @@ class _LogSubscriberSet:
         self._root_level = logging.NOTSET
 
     def add(self, subscriber: LogSubscriber) -> None:
-        self._refresh_configured_level()
+        self._save_configured_log_level()
         self._all.append(subscriber)
         logging.getLogger().addHandler(subscriber)
         self._update_log_levels()
 
     def remove(self, subscriber: LogSubscriber) -> None:
-        self._refresh_configured_level()
+        self._save_configured_log_level()
         self._all.remove(subscriber)
         logging.getLogger().removeHandler(subscriber)
         self._update_log_levels()
 
-    def _refresh_configured_level(self) -> None:
+    def _save_configured_log_level(self) -> None:
         """Save the root logger's level as the agent's configured log level.
 
         Do nothing if this class itself set the root logger's current level, on behalf of its subscribers.

@@ -47,7 +47,7 @@ class InvalidTlsConfig(ValueError):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ProtocolConfig:
+class ProtocolTlsConfig:
     """The TLS settings of one protocol: internal RPC or HTTPS."""
 
     ca_file: str = ""
@@ -69,10 +69,10 @@ class ProtocolConfig:
 class TlsConfig:
     """The TLS settings for internal RPC and for HTTPS."""
 
-    internal_rpc: ProtocolConfig = field(default_factory=ProtocolConfig)
+    internal_rpc: ProtocolTlsConfig = field(default_factory=ProtocolTlsConfig)
     verify_server_hostname: bool = False
     """Whether a server's certificate must be issued for server.DATACENTER.DOMAIN."""
-    https: ProtocolConfig = field(default_factory=ProtocolConfig)
+    https: ProtocolTlsConfig = field(default_factory=ProtocolTlsConfig)
 
 
 def read_tls_config(take: Callable[[str, Any], Any]) -> TlsConfig:
@@ -80,15 +80,15 @@ def read_tls_config(take: Callable[[str, Any], Any]) -> TlsConfig:
 
     `take(key, default)` must return the configured value of a key such as "tls.https.cert_file".
     """
-    defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(ProtocolConfig)}
+    defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(ProtocolTlsConfig)}
 
-    def read_protocol_config(section: str) -> ProtocolConfig:
+    def read_protocol_config(section: str) -> ProtocolTlsConfig:
         given = {}
         for name, default in defaults.items():
             value = take(f"tls.{section}.{name}", default)
             if value is not None:
                 given[name] = value
-        made = ProtocolConfig(**given)
+        made = ProtocolTlsConfig(**given)
         if made.tls_min_version not in VERSIONS:
             raise InvalidTlsConfig(
                 f"tls.{section}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}"
@@ -111,7 +111,7 @@ def read_tls_config(take: Callable[[str, Any], Any]) -> TlsConfig:
 _VERSIONS = ", ".join(name for name in VERSIONS if name.startswith("TLS"))
 
 
-def _list_cipher_suites(settings: ProtocolConfig) -> list[str]:
+def _list_cipher_suites(settings: ProtocolTlsConfig) -> list[str]:
     return [suite.strip() for suite in settings.tls_cipher_suites.split(",") if suite.strip()]
 
 
@@ -161,7 +161,7 @@ def _read_certificate_expiry(cert_file: str) -> float | None:
         return None
 
 
-def _make_server_context(settings: ProtocolConfig, section: str) -> ssl.SSLContext | None:
+def _make_server_context(settings: ProtocolTlsConfig, section: str) -> ssl.SSLContext | None:
     if not (settings.cert_file and settings.key_file):
         return None
     context = _make_ssl_context(settings, section, ssl.PROTOCOL_TLS_SERVER)
@@ -170,7 +170,7 @@ def _make_server_context(settings: ProtocolConfig, section: str) -> ssl.SSLConte
     return context
 
 
-def _make_ssl_context(settings: ProtocolConfig, section: str, protocol: int) -> ssl.SSLContext:
+def _make_ssl_context(settings: ProtocolTlsConfig, section: str, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = VERSIONS[settings.tls_min_version]
     context.hostname_checks_common_name = False
@@ -191,7 +191,7 @@ def _make_ssl_context(settings: ProtocolConfig, section: str, protocol: int) -> 
     return context
 
 
-def _list_ca_files(settings: ProtocolConfig, section: str) -> Iterator[str]:
+def _list_ca_files(settings: ProtocolTlsConfig, section: str) -> Iterator[str]:
     if settings.ca_file:
         yield settings.ca_file
     elif settings.ca_path:

@@ -21,7 +21,7 @@ READ_BYTES = 256 * 1024
 log = logging.getLogger("agent.tls")
 
 
-class Session:
+class TlsSession:
     """One end of a TLS connection, without I/O."""
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
@@ -88,7 +88,7 @@ class Session:
 class TlsTransport(asyncio.Transport):
     """A transport that encrypts writes and passes them to an underlying transport."""
 
-    def __init__(self, beneath: asyncio.Transport, session: Session) -> None:
+    def __init__(self, beneath: asyncio.Transport, session: TlsSession) -> None:
         super().__init__()
         self.underlying = beneath
         self._session = session
@@ -134,7 +134,9 @@ class TlsTransport(asyncio.Transport):
 class TlsProtocol(asyncio.Protocol):
     """A protocol that runs the `inner` protocol over a TLS session."""
 
-    def __init__(self, inner: asyncio.Protocol, session: Session, *, greeting: bytes | None = None) -> None:
+    def __init__(
+        self, inner: asyncio.Protocol, session: TlsSession, *, greeting: bytes | None = None
+    ) -> None:
         """Wrap `inner`. A client passes `greeting`, which is sent in plaintext before the handshake."""
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """A future that completes after the handshake, or fails with an OSError."""

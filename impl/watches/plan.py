@@ -117,11 +117,11 @@ class RunningWatchState:
             pairs = [{"Session": "", **pair} for pair in result]
             return pairs[0] if self._plan.type == "key" else pairs
         if self._plan.type == "event":
-            indexes = [_compute_event_index(event["ID"]) for event in result]
+            indexes = [_event_id_to_blocking_index(event["ID"]) for event in result]
             return result[indexes.index(previous_index) + 1 :] if previous_index in indexes else result
         return result
 
 
-def _compute_event_index(id_: str) -> int:
+def _event_id_to_blocking_index(id_: str) -> int:
     digits = id_.replace("-", "")
     return int(digits[:16], 16) ^ int(digits[16:], 16)

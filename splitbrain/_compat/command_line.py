@@ -30,9 +30,9 @@ from splitbrain.harness.options.rerun import reconstruct_pytest_command as typed
 from splitbrain.harness.options.resolve import build_test_record as record
 from splitbrain.harness.options.resolve import build_world as world
 from splitbrain.harness.options.resolve import choose_world
-from splitbrain.harness.options.resolve import find_named_hosts as places
 from splitbrain.harness.options.resolve import is_using_running_cluster as adopts
 from splitbrain.harness.options.resolve import list_node_names as nodes
+from splitbrain.harness.options.resolve import list_user_specified_hosts as places
 from splitbrain.harness.options.validate import validate_options as check
 
 ADVICE = "has moved to splitbrain.harness.options"

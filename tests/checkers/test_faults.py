@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.faults import FaultEffectiveness
-from splitbrain.harness.faults.timeline import ClusterCondition
+from splitbrain.harness.faults.timeline import ClusterFaultState
 from splitbrain.harness.history import NEMESIS, History, Op
 from tests.support.fault_histories import CUT, HEAL, NODES, SECOND, judge
 
@@ -166,7 +166,7 @@ def test_the_smaller_half_and_the_larger_are_told_apart_by_the_servers() -> None
     assert (
         len(
             list(
-                ClusterCondition(
+                ClusterFaultState(
                     0, 0, cut=frozenset((a, b) for a, b in HALVES["cut"])
                 ).find_connected_components(NODES)
             )

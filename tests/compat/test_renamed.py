@@ -301,7 +301,7 @@ def test_a_proxy_of_a_client_with_both_names_is_accepted(tmp_path):
         with theirs:
             process = await asyncio.create_subprocess_exec(*command, pass_fds=[theirs.fileno()], cwd=ROOT)
         try:
-            with closing(await client_proxy.ClientHost.from_socket(ours, tmp_path / "log")) as host:
+            with closing(await client_proxy.ClientHostConnection.from_socket(ours, tmp_path / "log")) as host:
                 accept_old_client_names(client := await host.create_client(OldOverride, ()))
                 return [await client.count("k"), await client.read_counter_value("k")]
         finally:
@@ -338,7 +338,7 @@ def test_a_client_that_delegates_is_asked_only_for_the_methods_that_are_needed()
 def test_a_one_shot_client_need_not_have_the_old_name():
     client = SimpleNamespace(execute_one_shot_transaction=mock.AsyncMock(return_value="done"), close=None)
     atomic = asyncio.run(open_atomic_client(make_test_with_client(client), None, "n1"))
-    assert asyncio.run(atomic.perform([])) == "done"
+    assert asyncio.run(atomic.execute_transaction([])) == "done"
 
 
 def test_a_helper_of_a_client_may_have_a_name_that_no_release_used():

@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness import registry, store
 from splitbrain.harness.history import History
-from splitbrain.harness.systems import Options, ask_for_leader, await_nodes
+from splitbrain.harness.systems import Options, await_nodes, try_fetch_leader
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 ROOT = Path(__file__).parents[2]
@@ -67,7 +67,7 @@ def test_the_adapter_says_who_leads_while_the_leader_is_paused(
         cluster = await Netns().open(nodes, tmp_path)
 
         async def no_leader(_: str) -> str:
-            return "" if await ask_for_leader(system, cluster, options) == "n1" else "nobody leads"
+            return "" if await try_fetch_leader(system, cluster, options) == "n1" else "nobody leads"
 
         try:
             for step in (system.install, system.start):
@@ -75,7 +75,7 @@ def test_the_adapter_says_who_leads_while_the_leader_is_paused(
                     await step(cluster, options, node)
             await await_nodes(cluster, 30.0, no_leader)
             await cluster.pause("n1")
-            assert await ask_for_leader(system, cluster, options) in nodes
+            assert await try_fetch_leader(system, cluster, options) in nodes
         finally:
             await cluster.close()
 

@@ -52,8 +52,8 @@ def test_a_trial_that_misses_a_bound_gets_the_verdict_of_normal_speed(
 
     faster, *normal = (tmp_path / run.folder for run in entry.runs)
     assert (entry.outcome, entry.outcomes) == (outcome, [outcome] * (1 if outcome == "valid" else 2))
-    assert (store.read_test(faster).speed, store.read_results(faster).outcome) == (2, "unknown")
-    for record in map(store.read_test, normal):
+    assert (store.read_test_record(faster).speed, store.read_results(faster).outcome) == (2, "unknown")
+    for record in map(store.read_test_record, normal):
         assert (record.speed, record.seed) == (1, 1)
         assert not any(word.startswith("--speed") for word in record.command)
 

@@ -68,7 +68,7 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
     told = {"test.json", "verdicts.json", "report.html", "adapter.py"}
     assert found == {"history.jsonl", "history.columns", "nodes", *told}
     assert (directory / "nodes" / "n1" / "log").exists()
-    record = store.read_test(directory)
+    record = store.read_test_record(directory)
     assert "--seed=7" in record.command and "--nemesis=partition,kill" in record.command
     assert [mark.name for mark in record.marks] == ["partition", "kill"]
     judged = store.read_results(directory)
@@ -317,7 +317,7 @@ def test_however_it_is_started_a_run_has_header_summary_and_a_command_that_repea
     )
     done = shell(command, tmp_path)
     assert done.returncode == pytest.ExitCode.TESTS_FAILED, done.stdout + done.stderr
-    seed = store.read_test(tmp_path / "store" / "latest").seed
+    seed = store.read_test_record(tmp_path / "store" / "latest").seed
     assert done.stdout.count(f"splitbrain: memory in world memory, seed {seed}, results in {tmp_path}/") == 1
     assert len(re.findall(r"^set-none +invalid +\d+ ops in .*/report.html$", done.stdout, re.M)) == 1
 
@@ -333,7 +333,7 @@ def test_workers_of_xdist_share_one_seed_and_a_wrong_command_line_is_told_once(t
     options = "--world=memory --system=memory --time-limit=1"
     done = shell(f"{PYTEST} -n 2 {SUITE} {options} --workload=set,register", tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
-    runs = [store.read_test(directory) for directory in store.list_runs(tmp_path / "store")]
+    runs = [store.read_test_record(directory) for directory in store.list_runs(tmp_path / "store")]
     assert sorted(run.name for run in runs) == ["register-none", "set-none"]
     assert len({run.seed for run in runs}) == 1
     assert done.stdout.count(f"splitbrain: memory in world memory, seed {runs[0].seed}, results in") == 1

@@ -405,7 +405,7 @@ def test_a_trusted_scenario_finds_its_adapter_beside_it(file, ran, capsys, here)
     assert not ran.exists()
     main(["replay", "--trust", file])
     assert ran.exists()
-    env, path, *_ = store.read_test(Path("store/latest")).command
+    env, path, *_ = store.read_test_record(Path("store/latest")).command
     assert env == "env" and path.startswith("PYTHONPATH=") and path.endswith(str(here / "theirs"))
 
 
@@ -430,7 +430,7 @@ def test_the_hint_after_a_run_has_trust_only_if_it_needs_it(fields, flag):
     run = Path(stored_run(RUN))
     file = scenario(run / "scenario.json", **fields)
     results = msgspec.structs.replace(store.read_results(run), outcome="invalid")
-    assert explain_failure(store.read_test(run), run, results).endswith(
+    assert explain_failure(store.read_test_record(run), run, results).endswith(
         f"shrink: splitbrain shrink {flag}{file}"
     )
 

@@ -93,7 +93,7 @@ def test_state_version_1_migrates_to_a_state_that_survives_another_snapshot():
     assert again.compute_digest() == migrated.compute_digest()
     for prefix in ("snapshot/", "snapshot/tree/", "snapshot/deleted"):  # the last two have only tombstones
         _, index, pairs = responses_of(FIRST)[f"/v1/kv/{prefix}?recurse"]
-        found_index, found = kv.get_index_and_pairs_with_prefix(again.store, prefix)
+        found_index, found = kv.list_pairs_with_index(again.store, prefix)
         assert (found_index, len(found)) == (int(index), len(pairs or ()))
 
 

@@ -8,7 +8,7 @@ import pytest
 from splitbrain import Exemption, History, Op, Operation, Options, Verdict
 from splitbrain.checkers.unpromised import FaultExemptionWrapper
 from splitbrain.harness.assembly import probe_world_capabilities
-from splitbrain.harness.faults.timeline import list_cluster_conditions, list_effective_faults
+from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_effective_faults
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
@@ -81,9 +81,9 @@ def test_a_hold_that_outlives_its_pause_stays_in_the_timeline(tmp_path):
         await run.inject("start-kill", {"nodes": ["n1"]})
         await run.inject("stop-kill")
         await run.probes.assert_only_links_work({link for link in ALL_LINKS if link[1] != "n1"})
-        assert not list_cluster_conditions(run.history)[-1].is_fault_free
+        assert not list_cluster_fault_states(run.history)[-1].is_fault_free
         await run.inject("stop-pause")
-        assert list_cluster_conditions(run.history)[-1].is_fault_free
+        assert list_cluster_fault_states(run.history)[-1].is_fault_free
 
     run_on_probes(tmp_path, "pause:held-one,kill", scenario)
 

@@ -87,13 +87,13 @@ def test_anybodys_fault_is_injected_healed_and_told(tmp_path: Path) -> None:
 
 
 def test_while_anybodys_fault_lasts_nobody_knows_what_works() -> None:
-    from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_conditions
+    from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_fault_states
 
     events = [("start-fill-disk", 1), ("start-fill-disk", 2), ("stop-fill-disk", 3), ("stop-fill-disk", 4)]
     history = History(
         [Op(n, at, "info", NEMESIS, f, value={"nodes": ["n1"]}) for n, (f, at) in enumerate(events)]
     )
-    assert [bool(condition.vague) for condition in list_cluster_conditions(history)] == [False, True, False]
+    assert [bool(condition.vague) for condition in list_cluster_fault_states(history)] == [False, True, False]
     assert find_last_heal_time_ns(history) == 4
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain import generator as gen
 from splitbrain.harness import assembly
-from splitbrain.harness.faults.timeline import list_cluster_conditions, list_effective_faults
+from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_effective_faults
 from splitbrain.harness.generator import SECOND, Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History
@@ -57,7 +57,7 @@ def test_a_relapse_is_brief_and_follows_the_recovery_closely(tmp_path):
 
 def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
     history = run(tmp_path, "pause:successive", "--interval=7", "--fault-duration=6", "--time-limit=25")
-    first, both, second = [one.paused for one in list_cluster_conditions(history) if one.paused][:3]
+    first, both, second = [one.paused for one in list_cluster_fault_states(history) if one.paused][:3]
     assert len(first) == len(second) == 1
     assert first != second
     assert both == first | second

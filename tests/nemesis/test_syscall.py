@@ -146,8 +146,8 @@ def test_rare_calls_get_their_share_and_start_up_calls_come_with_a_restart():
     def draw(phase):
         nemesis = SyscallNemesis(SYSCALL, ["write", "sync", "rename"], catch_up_seconds=4.0)
         environment = Environment(Cluster(), Memory(), Options(NODES, servers=1), Random(1))
-        nemesis._draw_plan(environment, ["n1"], "kill", phase, before_any_restart)
-        return [nemesis._draw_plan(environment, ["n1"], "kill", phase, counts) for _ in range(300)]
+        nemesis._draw_fault_plan(environment, ["n1"], "kill", phase, before_any_restart)
+        return [nemesis._draw_fault_plan(environment, ["n1"], "kill", phase, counts) for _ in range(300)]
 
     running = draw("running")
     shares = Counter((plan.call, plan.file) for plan in running)

@@ -9,7 +9,7 @@ from splitbrain import Nemesis
 from splitbrain.harness import store
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.cli import main
-from splitbrain.harness.faults.timeline import faults, list_cluster_conditions, list_effective_faults
+from splitbrain.harness.faults.timeline import faults, list_cluster_fault_states, list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
@@ -91,7 +91,7 @@ def test_the_timeline_knows_that_an_upgrade_started_a_killed_node():
     restarts = [end for _, end in played.history.nemesis if "restarted" in end.value]
     assert restarts
     by_time = {
-        condition.begin_ns: condition for condition in reversed(list_cluster_conditions(played.history))
+        condition.begin_ns: condition for condition in reversed(list_cluster_fault_states(played.history))
     }
     assert all(by_time[end.time].dead.isdisjoint(end.value["restarted"]) for end in restarts)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.impl.tls.certificates import Pair, make_certificate, make_certificate_authority
-from splitbrain.impl.tls.settings import ProtocolConfig, TlsConfig
+from splitbrain.impl.tls.settings import ProtocolTlsConfig, TlsConfig
 
 
 class Authority:
@@ -27,9 +27,9 @@ class Authority:
             path.write_bytes(data)
         return str(paths[0]), str(paths[1])
 
-    def door(self, name: str, days: int = 10, **settings: Any) -> ProtocolConfig:
+    def door(self, name: str, days: int = 10, **settings: Any) -> ProtocolTlsConfig:
         certificate, key = self.sign(name, days)
-        return ProtocolConfig(ca_file=self.file, cert_file=certificate, key_file=key, **settings)
+        return ProtocolTlsConfig(ca_file=self.file, cert_file=certificate, key_file=key, **settings)
 
     def mutual(self, name: str = "server.dc1.consul", days: int = 10) -> TlsConfig:
         """As an operator has it who leaves no door open."""

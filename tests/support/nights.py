@@ -59,7 +59,7 @@ def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
     problems = run_synchronously(build_test(record), Memory(), directory, Unseen())
     # What went wrong is the system's, and nothing that anybody asked for.
     record = msgspec.structs.replace(record, extra={}, reads="consistent")
-    store.write_test(directory, record)
+    store.write_test_record(directory, record)
     history = History.read(directory / "history.jsonl")
     results = checking.check_history_and_decide_outcome(history, build_checkers(build_test(record)), problems)
     store.write_results(directory, results)
@@ -88,7 +88,9 @@ class Nights:
         directory = self.root / record.name / began.strftime("%Y%m%dT%H%M%S")
         directory.mkdir(parents=True)
         started, versions = began.isoformat(), {"splitbrain": "0.1.0", "memory": version}
-        store.write_test(directory, msgspec.structs.replace(record, started=started, versions=versions))
+        store.write_test_record(
+            directory, msgspec.structs.replace(record, started=started, versions=versions)
+        )
         store.write_results(directory, results)
         (directory / "report.html").write_text("<!doctype html><title>A report</title>")
         return directory

@@ -39,7 +39,7 @@ MODULES = {
     "splitbrain": None,
     "splitbrain.harness.generator": None,
     "splitbrain.harness.plugin": ["splitbrain_promise"],
-    "splitbrain.harness.suite.run": ["Promise"],
+    "splitbrain.harness.suite.run": ["PromiseTestRun"],
     "splitbrain.harness.cli": ["main"],
     "splitbrain.harness.simulation.scenario": ["Departed", "Fault", "Scenario", "simulate"],
     "splitbrain.harness.simulation.script": ["Invocation"],
@@ -51,7 +51,7 @@ MODULES = {
     "splitbrain.impl.simulation.gossip.pool": ["Pool"],
 }
 # Users get the fixture's value from pytest, so its constructor is not public.
-NOT_CALLED = {("splitbrain.harness.suite.run", "Promise")}
+NOT_CALLED = {("splitbrain.harness.suite.run", "PromiseTestRun")}
 
 # --- Python names ------------------------------------------------------------------------------------------
 

@@ -23,6 +23,7 @@ RELEASE = Path(__file__).with_name("d0c180e")
 
 
 @pytest.mark.filterwarnings("ignore:splitbrain.harness.promise has moved:DeprecationWarning")
+@pytest.mark.filterwarnings("ignore:splitbrain.harness.suite.run.Promise has moved:DeprecationWarning")
 def test_public_names_keep_their_signatures():
     assert surface.broken_names((RELEASE / "names.txt").read_text()) == []
 

@@ -110,10 +110,10 @@ def test_an_agent_that_is_deaf_now_and_then_misses_events(monkeypatch: pytest.Mo
 
 
 def test_services_of_the_dead_are_found_if_nobody_notices(monkeypatch: pytest.MonkeyPatch) -> None:
-    difference = members.make_reconcile_command
+    difference = members.make_catalog_sync_command
 
     def blind(store: Store, member: Member) -> Any:
         return None if member.status == "failed" else difference(store, member)
 
-    monkeypatch.setattr(members, "make_reconcile_command", blind)
+    monkeypatch.setattr(members, "make_catalog_sync_command", blind)
     assert first_failure("services", 40.0, nemesis="kill").failure == "invalid: discovery"

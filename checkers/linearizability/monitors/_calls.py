@@ -96,7 +96,7 @@ class CallColumns:
     def results(self, which: NDArray[Any]) -> list[Any]:
         return self.history.results(self.operations.take(which))
 
-    def describe(self, at: int) -> str:
+    def describe_operation(self, at: int) -> str:
         """Return a description of the operation at position `at`, for use in a message."""
         return describe.describe_operation(self.history, int(self.rows[at]))
 
@@ -107,6 +107,7 @@ class CallColumns:
 
     # Earlier names.
     are = mask_operations_by_function
+    describe = describe_operation
     of = from_history
     violation = build_violation
 

@@ -73,7 +73,7 @@ class ElementLifetimes:
         return self.take < 0
 
     @property
-    def certainly_present(self) -> NDArray[np.bool_]:
+    def certainly_present_mask(self) -> NDArray[np.bool_]:
         """A mask of the elements that were certainly in the container at some time.
 
         The insertion of such an element finished before its removal began.
@@ -99,10 +99,10 @@ class ContainerHistory:
     crashed_start: Moments
 
     def describe_insertion(self, element: int) -> str:
-        return self.calls.describe(int(self.elements.put[element]))
+        return self.calls.describe_operation(int(self.elements.put[element]))
 
     def describe_removal(self, element: int) -> str:
-        return self.calls.describe(int(self.elements.take[element]))
+        return self.calls.describe_operation(int(self.elements.take[element]))
 
     def format_element(self, element: int) -> str:
         return describe.format_value_shortened(self.values[element])
@@ -125,7 +125,7 @@ class ContainerHistory:
             return f"{text}, and takes of unknown outcome explain at most {len(crashed_removals)} of them"
         return f"{text} ({self.describe_insertion(missing[0])})" if len(missing) == 1 else text
 
-    def describe_contents(
+    def explain_why_not_empty(
         self, inside: Sequence[int], missing: Sequence[int], crashed_removals: Sequence[int]
     ) -> str:
         """Describe, for a message, why the container cannot have been empty.
@@ -161,7 +161,7 @@ def check_container_ignoring_order(
     if isinstance(container, Violation):
         return container
     may_be_empty = find_possibly_empty_moments(container)
-    return check_empty_results(container, may_be_empty) or (container, may_be_empty)
+    return check_operations_that_found_empty(container, may_be_empty) or (container, may_be_empty)
 
 
 def build_container_history(calls: CallColumns) -> ContainerHistory | Violation:
@@ -249,13 +249,13 @@ def _check_returned_elements_were_inserted(
         for row, argument in zip(failed.tolist(), tried, strict=True):
             if argument == element:
                 why = f"it had been refused: {describe.describe_operation(history, row)}"
-        return calls.build_violation("From nowhere", f"{calls.describe(at)}, but {why}.", [at], at)
+        return calls.build_violation("From nowhere", f"{calls.describe_operation(at)}, but {why}.", [at], at)
     demand = np.bincount(returned_ids[is_removal], minlength=count)
     if (demand > supply).any():
         one = int(np.flatnonzero(demand > supply)[0])
         mine = [int(at) for at in observers[is_removal & (returned_ids == one)][: supply[one] + 1]]
         times = "once" if supply[one] == 1 else f"{supply[one]} times"
-        text = " and ".join(map(calls.describe, mine))
+        text = " and ".join(map(calls.describe_operation, mine))
         summary = f"{text}, but it was put in only {times}."
         return calls.build_violation(
             "Taken twice", summary, [*mine, *insertions[inserted_ids == one]], mine[-1]
@@ -269,7 +269,7 @@ def find_possibly_empty_moments(container: ContainerHistory) -> NDArray[np.bool_
     Moment i is the time between the history's events i and i + 1.
     """
     elements, horizon = container.elements, container.calls.horizon
-    inside = elements.select(elements.certainly_present & ~elements.never_removed_mask)
+    inside = elements.select(elements.certainly_present_mask & ~elements.never_removed_mask)
     missing = elements.select(elements.never_removed_mask)
 
     def count_events_up_to_each_moment(moments: Moments) -> NDArray[np.int64]:
@@ -285,7 +285,7 @@ def find_possibly_empty_moments(container: ContainerHistory) -> NDArray[np.bool_
     return may_be_empty
 
 
-def find_first_event_when_possibly_empty(
+def find_empty_moment_per_operation(
     may_be_empty: NDArray[np.bool_], start: Moments, finish: Moments
 ) -> Moments:
     """For each operation, find the first moment at which it could have seen the container empty.
@@ -303,14 +303,16 @@ def find_first_event_when_possibly_empty(
     return np.where(first < finish, first, -1)
 
 
-def check_empty_results(container: ContainerHistory, may_be_empty: NDArray[np.bool_]) -> Violation | None:
+def check_operations_that_found_empty(
+    container: ContainerHistory, may_be_empty: NDArray[np.bool_]
+) -> Violation | None:
     """Return a violation if an operation found the container empty when it cannot have been.
 
     `may_be_empty` is a mask of the moments at which the container may have been empty.
     """
     calls = container.calls
     start, finish = calls.start[container.empty], calls.finish[container.empty]
-    wrong = np.flatnonzero(find_first_event_when_possibly_empty(may_be_empty, start, finish) < 0)
+    wrong = np.flatnonzero(find_empty_moment_per_operation(may_be_empty, start, finish) < 0)
     if not len(wrong):
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
@@ -318,8 +320,8 @@ def check_empty_results(container: ContainerHistory, may_be_empty: NDArray[np.bo
     inside, missing, crashed = find_elements_proving_non_empty(
         container, np.arange(len(container.elements)), begin, end
     )
-    text = container.describe_contents(inside, missing, crashed)
-    summary = f"{calls.describe(at)}, but it was never empty then: {text}."
+    text = container.explain_why_not_empty(inside, missing, crashed)
+    summary = f"{calls.describe_operation(at)}, but it was never empty then: {text}."
     shown = [at, *container.find_insertions_and_removals([*inside, *missing]), *crashed]
     return calls.build_violation("Not empty", summary, shown, at)
 
@@ -354,7 +356,7 @@ def find_fewest_elements_covering_period(
     Return those elements, and the gaps: the moments at which no element is certainly in the container.
     """
     order = np.argsort(elements.put_finish, kind="stable")
-    order = order[elements.certainly_present[order]]
+    order = order[elements.certainly_present_mask[order]]
     put_finish, leaves = elements.put_finish[order], elements.take_start[order]
     reach = np.maximum.accumulate(leaves)
     furthest = np.maximum.accumulate(np.where(leaves == reach, np.arange(len(order)), 0))

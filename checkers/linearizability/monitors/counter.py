@@ -91,17 +91,17 @@ def _check_read_bounds(
         return None
     one = int(wrong[0])
     at = int(reads[one])
-    summary = f"{calls.describe(at)}, but it cannot have been "
+    summary = f"{calls.describe_operation(at)}, but it cannot have been "
     summary += f"less than {least[one]}" if counts[one] < least[one] else f"more than {most[one]}"
     summary += (
         f": {certain[one]} adds had completed before it began, and {possible[one]} had begun by its end."
     )
     return calls.build_violation(
-        "Out of bounds", summary, [*_list_adds_unless_too_many(adds[: possible[one]]), at], at
+        "Out of bounds", summary, [*_select_adds_for_evidence(adds[: possible[one]]), at], at
     )
 
 
-def _list_adds_unless_too_many(adds: NDArray[np.int64]) -> list[int]:
+def _select_adds_for_evidence(adds: NDArray[np.int64]) -> list[int]:
     return adds.tolist() if len(adds) <= SHOWN_MAX else []
 
 
@@ -121,13 +121,19 @@ def _build_impossible_read_violation(
     begun = calls.start < calls.finish[impossible_read]
     adds = np.flatnonzero(begun & are_adds)
     if higher_read < 0:
-        summary = f"{calls.describe(impossible_read)}, but all adds have one amount, and cannot sum to that."
+        summary = (
+            f"{calls.describe_operation(impossible_read)}, but all adds have one amount, "
+            "and cannot sum to that."
+        )
         return calls.build_violation(
-            "Out of bounds", summary, [*_list_adds_unless_too_many(adds), impossible_read], impossible_read
+            "Out of bounds", summary, [*_select_adds_for_evidence(adds), impossible_read], impossible_read
         )
     subject = np.zeros(len(calls), np.bool_)
     subject[adds] = subject[[higher_read, impossible_read]] = True
-    summary = f"{calls.describe(impossible_read)}, but before that began, {calls.describe(higher_read)}"
+    summary = (
+        f"{calls.describe_operation(impossible_read)}, but before that began, "
+        f"{calls.describe_operation(higher_read)}"
+    )
     if adds_observed[higher_read] <= adds_observed[impossible_read]:
         summary += ", and too much was added in between"
     alone, _ = find_first_impossible_read(
@@ -137,7 +143,7 @@ def _build_impossible_read_violation(
     if alone < 0:
         reads = np.flatnonzero(~are_adds & (calls.finish <= calls.finish[impossible_read]))
     return calls.build_violation(
-        "Went back", f"{summary}.", [*_list_adds_unless_too_many(adds), *reads.tolist()], impossible_read
+        "Went back", f"{summary}.", [*_select_adds_for_evidence(adds), *reads.tolist()], impossible_read
     )
 
 

@@ -36,10 +36,13 @@ def check_lock(calls: CallColumns) -> Violation | None:
         acquires, process, calls.crashed_mask, model.reentrant
     )
     if found == NOT_HELD:
-        summary = f"{calls.describe(at)}, but it did not hold the lock."
+        summary = f"{calls.describe_operation(at)}, but it did not hold the lock."
         return calls.build_violation("Released by another", summary, [at], at)
     if found == HELD_ALREADY:
-        summary = f"{calls.describe(at)}, but it held the lock already: {calls.describe(other)}."
+        summary = (
+            f"{calls.describe_operation(at)}, but it held the lock already: "
+            f"{calls.describe_operation(other)}."
+        )
         return calls.build_violation("Acquired twice", summary, [at, other], at)
     begin = calls.finish[holds[:, 0]]
     end = np.where(holds[:, 1] >= 0, calls.start[holds[:, 1]], calls.horizon)
@@ -53,8 +56,15 @@ def check_lock(calls: CallColumns) -> Violation | None:
 def _build_overlap_violation(
     calls: CallColumns, first_period: list[int], second_period: list[int]
 ) -> Violation:
-    text = f"{calls.describe(second_period[0])}, but the lock was held: {calls.describe(first_period[0])}"
-    text += ", and never released" if first_period[1] < 0 else f", until {calls.describe(first_period[1])}"
+    text = (
+        f"{calls.describe_operation(second_period[0])}, but the lock was held: "
+        f"{calls.describe_operation(first_period[0])}"
+    )
+    text += (
+        ", and never released"
+        if first_period[1] < 0
+        else f", until {calls.describe_operation(first_period[1])}"
+    )
     shown = [at for at in (*first_period, *second_period) if at >= 0]
     return calls.build_violation("Two holders at once", f"{text}.", shown, second_period[0])
 
@@ -88,10 +98,16 @@ def _check_fencing_tokens(
         if newest is not None:
             same = period_of_acquire[at] == period_of_acquire[before]
             if same and token != newest:
-                summary = f"{calls.describe(at)}, while it held the lock: {calls.describe(before)}."
+                summary = (
+                    f"{calls.describe_operation(at)}, while it held the lock: "
+                    f"{calls.describe_operation(before)}."
+                )
                 return calls.build_violation("Fencing token changed", summary, [before, at], at)
             if not same and token <= newest:
-                summary = f"{calls.describe(at)}, after {calls.describe(before)}: the token did not grow."
+                summary = (
+                    f"{calls.describe_operation(at)}, after {calls.describe_operation(before)}: "
+                    "the token did not grow."
+                )
                 ends = [int(ownership_periods[period_of_acquire[one], 1]) for one in (before, at)]
                 shown = [before, at, *(one for one in ends if one >= 0)]
                 return calls.build_violation("Fencing token did not grow", summary, shown, at)

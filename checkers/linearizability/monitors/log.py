@@ -85,7 +85,7 @@ def _assign_appends_to_offsets(calls: CallColumns) -> _LogRecords | Violation:
     length = 1 + int(at.max(initial=-1))
     if length > appends.sum():
         one = int(known[np.argmax(at)])
-        summary = f"{calls.describe(one)}, but {appends.sum()} appends cannot reach that offset."
+        summary = f"{calls.describe_operation(one)}, but {appends.sum()} appends cannot reach that offset."
         return calls.build_violation("From nowhere", summary, [one], one)
     append = np.full(length, -1, np.int64)
     given = np.flatnonzero(offsets >= 0)
@@ -93,7 +93,10 @@ def _assign_appends_to_offsets(calls: CallColumns) -> _LogRecords | Violation:
     twice = given[append[offsets[given]] != text[given]]
     if len(twice):
         one, other = int(text[twice[0]]), int(append[offsets[twice[0]]])
-        summary = f"{calls.describe(one)}, and {calls.describe(other)}: two records at one offset."
+        summary = (
+            f"{calls.describe_operation(one)}, and {calls.describe_operation(other)}: "
+            "two records at one offset."
+        )
         return calls.build_violation("Offset given twice", summary, [one, other], other)
     if (offsets < 0).any():
         raise MonitorCannotDecide("appends that tell no offset")
@@ -156,7 +159,9 @@ def _assign_crashed_appends_to_offsets(
         if append_at_offset[offset] < 0:
             same = candidates.get(int(code_of[at]), [])
             if not same:
-                summary = f"{calls.describe(at)}, but no client appended that record at that offset."
+                summary = (
+                    f"{calls.describe_operation(at)}, but no client appended that record at that offset."
+                )
                 return calls.build_violation("From nowhere", summary, [at], at)
             if len(same) > 1:
                 raise MonitorCannotDecide("crashed appends of equal records")
@@ -167,7 +172,10 @@ def _assign_crashed_appends_to_offsets(
         first, second = [
             witness[offset] for offset in chosen.tolist() if append_at_offset[offset] == twice[0]
         ][:2]
-        summary = f"{calls.describe(first)}, and {calls.describe(second)}, but it was appended once."
+        summary = (
+            f"{calls.describe_operation(first)}, and {calls.describe_operation(second)}, "
+            "but it was appended once."
+        )
         return calls.build_violation(
             "One record at two offsets", summary, [first, second, int(twice[0])], second
         )
@@ -176,7 +184,10 @@ def _assign_crashed_appends_to_offsets(
         return None
     at, offset = int(reads[wrong[0]]), int(read_offsets[wrong[0]])
     proof = witness.get(offset, int(append_at_offset[offset]))
-    summary = f"{calls.describe(at)}, but that offset has another record: {calls.describe(proof)}."
+    summary = (
+        f"{calls.describe_operation(at)}, but that offset has another record: "
+        f"{calls.describe_operation(proof)}."
+    )
     return calls.build_violation("Wrong record", summary, [at, proof, int(append_at_offset[offset])], at)
 
 
@@ -202,7 +213,7 @@ def _check_real_time_order(records: _LogRecords) -> Violation | None:
     else:
         kind = "Missing record" if late[0] < len(append) else "Went back"
         why = f"the later operation saw no record at offset {cause_place}"
-    summary = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}; but {why}."
+    summary = f"{calls.describe_operation(one)}, and afterwards {calls.describe_operation(cause)}; but {why}."
     return calls.build_violation(kind, summary, [one, cause], cause)
 
 

@@ -36,7 +36,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Moments,
     check_container_ignoring_order,
     find_elements_proving_non_empty,
-    find_first_event_when_possibly_empty,
+    find_empty_moment_per_operation,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -58,7 +58,7 @@ def check_priority_queue(calls: CallColumns) -> Violation | None:
     if len(late):
         return _build_order_violation(container, order, int(late[0]))
     if len(container.crashed) and elements.never_removed_mask.any():
-        _match_crashed_removals_to_missing_elements(container, order, moment, may_be_empty)
+        _check_crashed_removals(container, order, moment, may_be_empty)
     return None
 
 
@@ -94,7 +94,7 @@ def _build_order_violation(
     inside, missing, crashed = find_elements_proving_non_empty(
         container, lesser, begin, int(elements.take_finish[element])
     )
-    text = container.describe_contents(inside, missing, crashed)
+    text = container.explain_why_not_empty(inside, missing, crashed)
     summary = (
         f"{container.describe_removal(element)}, but a smaller element was inside all that time: {text}."
     )
@@ -103,7 +103,7 @@ def _build_order_violation(
     return container.calls.build_violation(kind, summary, shown, int(elements.take[element]))
 
 
-def _match_crashed_removals_to_missing_elements(
+def _check_crashed_removals(
     container: ContainerHistory,
     order_by_value: NDArray[np.int64],
     earliest_removal: Moments,
@@ -120,7 +120,7 @@ def _match_crashed_removals_to_missing_elements(
     have been empty.
     """
     elements, calls = container.elements, container.calls
-    found_empty = find_first_event_when_possibly_empty(
+    found_empty = find_empty_moment_per_operation(
         may_be_empty, calls.start[container.empty], calls.finish[container.empty]
     )
     deadline = compute_removal_deadlines(

@@ -35,7 +35,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     ContainerHistory,
     Moments,
     build_container_history,
-    check_empty_results,
+    check_operations_that_found_empty,
     find_possibly_empty_moments,
 )
 from splitbrain.harness.kernels.cache import njit
@@ -51,7 +51,7 @@ def check_queue(calls: CallColumns) -> Violation | None:
     if isinstance(container, Violation):
         return container
     wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(container)
-    return wrong or check_empty_results(container, find_possibly_empty_moments(container))
+    return wrong or check_operations_that_found_empty(container, find_possibly_empty_moments(container))
 
 
 def _check_fifo_order(container: ContainerHistory) -> Violation | None:

@@ -27,7 +27,7 @@ def check_semaphore(calls: CallColumns) -> Violation | None:
         return None
     rising = bool(kind[stuck] == UP)
     same, opposite = _find_operations_exceeding_permits(calls, kind, int(stuck), model.permits)
-    listed = "; ".join(calls.describe(at) for at in same[-4:])
+    listed = "; ".join(calls.describe_operation(at) for at in same[-4:])
     if len(same) > 4:
         listed = f"{len(same)} times {'acquired' if rising else 'released'}: ... {listed}"
     others = f"only {len(opposite)} operations" if opposite else "no operation"

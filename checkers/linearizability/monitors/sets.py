@@ -165,9 +165,9 @@ def _build_element_violation(
     stuck_operation = max(
         shown, key=lambda at: int(element_operations.finish[at]) % calls.horizon
     )  # the last to complete
-    others = [calls.describe(at) for at in shown if at != stuck_operation]
+    others = [calls.describe_operation(at) for at in shown if at != stuck_operation]
     listed = "; ".join(others[-4:]) or "nothing else happened to it"
-    summary = f"{calls.describe(stuck_operation)}, which does not agree with: {listed}."
+    summary = f"{calls.describe_operation(stuck_operation)}, which does not agree with: {listed}."
     return calls.build_violation(
         KINDS[element_operations.kind[stuck_operation]], summary, shown, stuck_operation
     )
@@ -304,10 +304,10 @@ def _build_order_violation(calls: CallColumns, earlier: int, later: int, read: i
     Operation `earlier` completed before `later` began, but the results require `later` to come first. If both
     are adds, `read` is the read that proves this.
     """
-    text = f"{calls.describe(earlier)}, and afterwards {calls.describe(later)}"
+    text = f"{calls.describe_operation(earlier)}, and afterwards {calls.describe_operation(later)}"
     first_is_add, cause_is_add = calls.mask_operations_by_function("add")[[earlier, later]].tolist()
     if first_is_add and cause_is_add:
-        text += f", but {calls.describe(read)}, which has the later element but not the earlier"
+        text += f", but {calls.describe_operation(read)}, which has the later element but not the earlier"
         return calls.build_violation("Lost element", f"{text}.", [earlier, later, read], read)
     if first_is_add:
         return calls.build_violation(
@@ -338,14 +338,16 @@ def _check_unknown_and_duplicate_elements(
     if len(strange):
         at = int(reads[read_of_element[strange[0]]])
         element = [one for view in calls.results(reads) for one in view or ()][strange[0]]
-        summary = f"{calls.describe(at)}, but no client added {describe.format_value_shortened(element)}."
+        summary = (
+            f"{calls.describe_operation(at)}, but no client added {describe.format_value_shortened(element)}."
+        )
         return calls.build_violation("From nowhere", summary, [at], at)
     order = np.lexsort((returned_elements, read_of_element))
     twice = np.flatnonzero((np.diff(returned_elements[order]) == 0) & (np.diff(read_of_element[order]) == 0))
     if len(twice):
         at = int(reads[read_of_element[order[twice[0]]]])
         return calls.build_violation(
-            "Shown twice", f"{calls.describe(at)}, which has an element twice.", [at], at
+            "Shown twice", f"{calls.describe_operation(at)}, which has an element twice.", [at], at
         )
     return None
 
@@ -376,7 +378,10 @@ def _build_incomparable_reads_violation(
     )
     smaller = int(read_of_element[where[0]])
     one, other = int(reads[smaller]), int(reads[larger])
-    summary = f"{calls.describe(one)}, and {calls.describe(other)}: each has an element that the other lacks."
+    summary = (
+        f"{calls.describe_operation(one)}, and {calls.describe_operation(other)}: "
+        "each has an element that the other lacks."
+    )
     return calls.build_violation("Reads disagree", summary, [one, other], other)
 
 

@@ -42,9 +42,9 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Moments,
     build_container_history,
     check_container_ignoring_order,
-    check_empty_results,
+    check_operations_that_found_empty,
+    find_empty_moment_per_operation,
     find_fewest_elements_covering_period,
-    find_first_event_when_possibly_empty,
     find_possibly_empty_moments,
     shrink_counterexample_elements,
 )
@@ -76,7 +76,7 @@ def check_stack(calls: CallColumns) -> Violation | None:
         return _build_lifo_violation(container, lifo_result)
     if not len(lifo_result.late):
         return None
-    return _check_missing_elements(container, lifo_result) or _match_crashed_pops_to_missing_elements(
+    return _check_missing_elements(container, lifo_result) or _check_crashed_pops(
         container, lifo_result, may_be_empty
     )
 
@@ -89,7 +89,7 @@ def _is_certainly_non_linearizable(calls: CallColumns) -> bool:
         return False
     if (
         isinstance(container, Violation)
-        or check_empty_results(container, find_possibly_empty_moments(container)) is not None
+        or check_operations_that_found_empty(container, find_possibly_empty_moments(container)) is not None
     ):
         return True
     lifo_result = _LifoCheckResult.from_container(container)
@@ -135,7 +135,7 @@ class _LifoCheckResult:
         elements = container.elements
         return cls.from_elements(
             elements,
-            elements.certainly_present & ~(elements.never_removed_mask & (len(container.crashed) > 0)),
+            elements.certainly_present_mask & ~(elements.never_removed_mask & (len(container.crashed) > 0)),
         )
 
     @classmethod
@@ -247,7 +247,7 @@ def _check_missing_elements(container: ContainerHistory, lifo_result: _LifoCheck
     return container.calls.build_violation("Lost element", summary, shown, int(elements.take[last]))
 
 
-def _match_crashed_pops_to_missing_elements(
+def _check_crashed_pops(
     container: ContainerHistory, lifo_result: _LifoCheckResult, may_be_empty: NDArray[np.bool_]
 ) -> Violation | None:
     """Check that the crashed pops can explain the missing elements of a stack.
@@ -260,7 +260,7 @@ def _match_crashed_pops_to_missing_elements(
     `may_be_empty` is a mask of the moments at which the stack may have been empty.
     """
     elements, calls = container.elements, container.calls
-    chosen = find_first_event_when_possibly_empty(
+    chosen = find_empty_moment_per_operation(
         may_be_empty, calls.start[container.empty], calls.finish[container.empty]
     )
     chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
@@ -274,7 +274,7 @@ def _match_crashed_pops_to_missing_elements(
     left = elements.take_start.copy()
     left[lifo_result.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
-    if _LifoCheckResult.from_elements(explained, explained.certainly_present).stuck >= 0:
+    if _LifoCheckResult.from_elements(explained, explained.certainly_present_mask).stuck >= 0:
         raise MonitorCannotDecide(doubt)
     return None
 

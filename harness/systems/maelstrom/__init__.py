@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options, Promise, System, await_nodes
 from splitbrain.harness.systems.maelstrom import relay
-from splitbrain.harness.systems.maelstrom.client import Client
+from splitbrain.harness.systems.maelstrom.client import MaelstromClient
 from splitbrain.harness.systems.maelstrom.hub import RelayHub
 from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 from splitbrain.harness.systems.maelstrom.settings import Settings
@@ -126,7 +126,7 @@ class Maelstrom(System):
         return found[1] in lasting or starting_for > ELECTION_SECONDS
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return Client(self._get_or_create_hub(cluster, options), node)
+        return MaelstromClient(self._get_or_create_hub(cluster, options), node)
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         return 10.0

@@ -18,7 +18,7 @@ from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 _UNNUMBERED = 1_000_000
 
 
-class Client(metaclass=KeepsOldNames):
+class MaelstromClient(metaclass=KeepsOldNames):
     """A workload's client that sends Maelstrom requests to one node, through the `RelayHub`."""
 
     def __init__(self, hub: RelayHub, node: str) -> None:

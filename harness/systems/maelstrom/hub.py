@@ -39,7 +39,7 @@ FIRST_N0 = "add --setting=first=n0"
 
 
 @dataclass
-class _ProcessState:
+class _NodeProcessState:
     """The state that `RelayHub` keeps about one node's running program. It is replaced when the node
     restarts."""
 
@@ -66,7 +66,7 @@ class RelayHub:
         self._services = BuiltInServices()
         self._clock = RelayClock(0.0)
         self._ids = itertools.count(1)
-        self._processes = {node: _ProcessState() for node in cluster.nodes}
+        self._processes = {node: _NodeProcessState() for node in cluster.nodes}
         self._attending: dict[str, asyncio.Task[None]] = {}
         self._all_listen = asyncio.Event()
         self._broadcasting = False
@@ -83,7 +83,7 @@ class RelayHub:
         `init` message."""
         if node in self._attending:
             self._attending[node].cancel()
-        self._processes[node] = process = _ProcessState()
+        self._processes[node] = process = _NodeProcessState()
         self._attending[node] = asyncio.create_task(self._keep_relay_connected(node, process))
 
     def require_node_ready(self, node: str) -> None:
@@ -97,7 +97,7 @@ class RelayHub:
         if self._processes[node].writer is None:
             raise Refused(f"{node} does not run")
         if not self._processes[node].ready:
-            why = self._describe_reply_without_request_id(node) or "does the program flush its output?"
+            why = self._describe_unmatched_reply(node) or "does the program flush its output?"
             raise Refused(f"{node} has not answered `init`: {why}")
 
     async def send_request(self, client: str, node: str, body: Body) -> Body:
@@ -126,7 +126,7 @@ class RelayHub:
 
     # --- The connection to a process
 
-    async def _keep_relay_connected(self, node: str, process: _ProcessState) -> None:
+    async def _keep_relay_connected(self, node: str, process: _NodeProcessState) -> None:
         try:
             while self.cluster.is_process_running(node):
                 with suppress(OSError):  # the relay does not listen yet, or has ended
@@ -136,7 +136,11 @@ class RelayHub:
             pass  # the cluster is closed
 
     async def _serve_connection(
-        self, node: str, process: _ProcessState, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        node: str,
+        process: _NodeProcessState,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
     ) -> None:
         process.writer = writer
         if all(one.writer is not None for one in self._processes.values()):
@@ -156,7 +160,7 @@ class RelayHub:
                     reply.set_exception(Indeterminate(f"{node} ended"))
 
     async def _initialize_process(
-        self, node: str, process: _ProcessState, writer: asyncio.StreamWriter
+        self, node: str, process: _NodeProcessState, writer: asyncio.StreamWriter
     ) -> None:
         await self._all_listen.wait()  # a program may greet its peers at once
         with suppress(Refused, Indeterminate, SetupError):  # `require_node_ready` reports the error
@@ -180,23 +184,23 @@ class RelayHub:
             self._send_message(client, node, {**body, "msg_id": msg_id})
             return await reply
         except asyncio.CancelledError:
-            self._count_reply_without_request_id(node)
+            self._count_unmatched_reply(node)
             raise
         finally:
             del self._requests[client, msg_id]
 
-    def _count_reply_without_request_id(self, node: str) -> None:
+    def _count_unmatched_reply(self, node: str) -> None:
         """Count a request that timed out because the node's reply lacked `in_reply_to`.
 
         After a few such timeouts, fail the setup with a message that says how to fix the program.
         """
-        if node not in self._answering and (mistake := self._describe_reply_without_request_id(node)):
+        if node not in self._answering and (mistake := self._describe_unmatched_reply(node)):
             self._processes[node].unmatched = ""
             self._unmatched[node] += 1
             if self._unmatched[node] == _UNMATCHED_MAX:
                 self.fail_all_requests(mistake)
 
-    def _describe_reply_without_request_id(self, node: str) -> str:
+    def _describe_unmatched_reply(self, node: str) -> str:
         says = self._processes[node].unmatched
         return says and f"{node} replied `{says}` without `in_reply_to`: set it to the request's msg_id"
 
@@ -207,12 +211,12 @@ class RelayHub:
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
-    def _handle_relay_report(self, node: str, process: _ProcessState, report: RelayMessageReport) -> None:
+    def _handle_relay_report(self, node: str, process: _NodeProcessState, report: RelayMessageReport) -> None:
         if report.mistake:
             self.fail_all_requests(f"{node} printed {report.mistake}")
             return
         now = self._read_hub_clock()
-        moment = process.clock.refine_offset_with_timestamp(report.at, now[1])
+        moment = process.clock.update_offset_estimate(report.at, now[1])
         if report.to is None:
             self.journal.record_delivery(report.id, moment)
             return

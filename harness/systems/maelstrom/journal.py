@@ -43,7 +43,7 @@ class RelayClock:
 
     offset: float = math.inf
 
-    def refine_offset_with_timestamp(self, timestamp: float, now: float) -> Moment:
+    def update_offset_estimate(self, timestamp: float, now: float) -> Moment:
         """Improve the estimate of the clock's offset with one timestamp from the relay.
 
         `now` is the hub's time when the timestamp arrived. Return `(self, timestamp)`, so that the

@@ -71,7 +71,7 @@ class _OutputLimitExceeded(Exception):
     """
 
 
-class NodeMessageProxy:
+class MessageRelay:
     """The relay that wraps one node's program. It sends the messages that the program prints to the network,
     and writes incoming messages to the program's stdin."""
 
@@ -265,7 +265,7 @@ async def _main(settings: dict[str, Any], command: list[str]) -> int:
         )
         return 1
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, program.terminate)
-    await NodeMessageProxy(settings["node"], settings["addresses"], program).run()
+    await MessageRelay(settings["node"], settings["addresses"], program).run()
     return await program.wait()
 
 

@@ -63,7 +63,7 @@ class BuiltInServices:
         return store.execute_request(node, _to_canonical_json(body.get("key")), body)
 
 
-def _compute_reply_and_new_value(body: _Fields, value: Any) -> tuple[_Fields, Any]:
+def _evaluate_kv_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
     """Evaluate a read, write or cas request on a key whose current value is `value`.
 
     Returns the reply and the key's new value. The new value is _MISSING if nothing is to be written.
@@ -108,7 +108,7 @@ class _LinearizableStore:
         return self._execute_at_revision(key, body, self._writes)
 
     def _execute_at_revision(self, key: str, body: _Fields, revision: int) -> _Fields:
-        reply, written = _compute_reply_and_new_value(body, self._find_value_at_revision(key, revision))
+        reply, written = _evaluate_kv_request(body, self._find_value_at_revision(key, revision))
         if written is not _MISSING:
             self._writes += 1
             self._versions[key].append((self._writes, written))
@@ -137,7 +137,7 @@ class _SequentialStore(_LinearizableStore):
         oldest = max(self._seen[node], self._writes - _STALE_STATES_MAX)
         self._seen[node] = self._random.randint(oldest, self._writes)
         value = self._find_value_at_revision(key, self._seen[node])
-        reply, written = _compute_reply_and_new_value(body, value)
+        reply, written = _evaluate_kv_request(body, value)
         if written is not _MISSING and (
             value is _MISSING or _to_canonical_json(written) != _to_canonical_json(value)
         ):

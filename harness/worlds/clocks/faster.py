@@ -33,7 +33,7 @@ class ClockSpeedUpTracer:
     It also applies clock skews to those processes. Use it from one thread only.
     """
 
-    is_tracing = True
+    must_trace_new_children = True
 
     def __init__(self, speed: ClusterTimeScale) -> None:
         self._speed = speed
@@ -100,7 +100,7 @@ class ClockSpeedUpTracer:
 
     # --- Traced threads
 
-    def trace_forked_children(self) -> None:
+    def enable_tracing_on_fork(self) -> None:
         """Arrange for every child that this process forks from now on to be traced with ptrace.
 
         Each child calls PTRACE_TRACEME, and installs the seccomp filter `timeouts.FILTER`. After each fork,
@@ -166,7 +166,7 @@ class ClockSpeedUpTracer:
                 vdso.write_patch(thread, thread, self._skew, self._since_ns, self._speed)
             ptrace.resume(thread)
         else:
-            ptrace.resume(thread, ptrace.get_pending_signal(status))
+            ptrace.resume(thread, ptrace.get_signal_to_forward(status))
 
     def _handle_syscall_entry(self, thread: int) -> None:
         interrupted = self._interrupted.pop(thread, None)
@@ -183,7 +183,7 @@ class ClockSpeedUpTracer:
     def _handle_syscall_exit(self, thread: int) -> None:
         call = self._calls.pop(thread)
         with suppress(OSError):  # another thread has unmapped the memory
-            if call.restore_after_return():
+            if call.restore_original_arguments():
                 self._interrupted[thread] = call
         ptrace.resume(thread)
 

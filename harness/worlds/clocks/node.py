@@ -40,7 +40,7 @@ class ClockSkewController:
         return self._skew != NO_SKEW
 
     @property
-    def is_tracing(self) -> bool:
+    def must_trace_new_children(self) -> bool:
         """Whether new child processes must be traced, which is the case while the clock is skewed.
 
         The caller must then start each child with fork, and pass it to `trace_new_child`.
@@ -64,9 +64,9 @@ class ClockSkewController:
         if self.is_skewed:
             for process in self._known:
                 with suppress(ProcessLookupError):
-                    self._patch_process(process)
+                    self._skew_process_clock(process)
         else:
-            self._unpatch_all()
+            self._restore_all_process_clocks()
 
     def tick(self) -> None:
         """Apply the current clock skew to new processes, and wake the threads that are overdue.
@@ -82,7 +82,7 @@ class ClockSkewController:
                     OSError, vdso.ClockUnsupported
                 ):  # it has exited, or `read_time` will report the error
                     if process not in self._known or not vdso.is_patched(process):
-                        self._patch_process(process)
+                        self._skew_process_clock(process)
             self._known = there
             self._wake_overdue_threads()
 
@@ -114,12 +114,12 @@ class ClockSkewController:
         if signals is not None:
             self._start_tracing(process, signals)
 
-    def _patch_process(self, process: int) -> None:
+    def _skew_process_clock(self, process: int) -> None:
         vdso.patch(process, self._skew, self._since_ns)
         if len(ptrace.list_threads(process)) == 1:
             self._start_tracing(process)
 
-    def _unpatch_all(self) -> None:
+    def _restore_all_process_clocks(self) -> None:
         """Restore the original clock functions of all processes.
 
         The processes are scanned repeatedly, because one that is still patched may fork meanwhile.
@@ -175,7 +175,7 @@ class ClockSkewController:
             elif event in (0, ptrace.CLONE) or not _is_main_thread(thread):
                 # It gets too many signals, has become multithreaded, or is a secondary thread.
                 del self._traced[thread]
-                ptrace.detach(thread, ptrace.get_pending_signal(status))
+                ptrace.detach(thread, ptrace.get_signal_to_forward(status))
             elif is_new:
                 self._apply_skew_and_resume(thread)
             else:
@@ -191,7 +191,7 @@ class ClockSkewController:
             if self.is_skewed:
                 vdso.write_patch(process, process, self._skew, self._since_ns)
             elif vdso.is_patched(process):
-                vdso.write_original_code(process, process)
+                vdso.restore_clock_functions(process, process)
         ptrace.resume(process)
 
     def _stop_tracing(self, process: int) -> None:
@@ -199,7 +199,7 @@ class ClockSkewController:
         with suppress(ProcessLookupError):
             ptrace.interrupt(process)
             if (status := ptrace.await_stop(process)) is not None:
-                ptrace.detach(process, ptrace.get_pending_signal(status))
+                ptrace.detach(process, ptrace.get_signal_to_forward(status))
 
 
 def list_processes() -> set[int]:

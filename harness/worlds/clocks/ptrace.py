@@ -231,7 +231,7 @@ def resume_until_next_stop(thread: int, *, step: bool) -> None:
         raise ProcessLookupError(thread)
 
 
-def get_pending_signal(status: int) -> int:
+def get_signal_to_forward(status: int) -> int:
     """Return the signal to pass on to a traced thread that stopped with the wait status `status`.
 
     Returns 0 if the thread stopped for a ptrace event instead of a signal.
@@ -253,7 +253,7 @@ def stop_thread(thread: int) -> Iterator[None]:
         yield
     finally:
         with suppress(ProcessLookupError):  # killed meanwhile
-            detach(thread, get_pending_signal(status))
+            detach(thread, get_signal_to_forward(status))
 
 
 def list_threads(process: int) -> set[int]:
@@ -283,7 +283,7 @@ def stop_process(process: int) -> Iterator[list[int]]:
                     interrupt(thread)
             for thread in seized:
                 if (status := await_stop(thread)) is not None:
-                    stopped[thread] = get_pending_signal(status)
+                    stopped[thread] = get_signal_to_forward(status)
         if not stopped:
             raise ProcessLookupError(process)
         yield list(stopped)

@@ -2,8 +2,8 @@
 
 `FILTER` stops a thread when it enters a call with a timeout. `shorten_syscall_timeout` points the call at a
 shortened copy of the timeout, below the red zone of the thread's stack. The original may be read-only, or
-shared with other threads. When the call returns, `SyscallWithShortenedTimeout.restore_after_return` restores
-the registers and the stack, and converts the remaining time that the kernel reports.
+shared with other threads. When the call returns, `SyscallWithShortenedTimeout.restore_original_arguments`
+restores the registers and the stack, and converts the remaining time that the kernel reports.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _ERESTARTNOHAND, _ERESTART_RESTARTBLOCK = -514 & MINUS_ONE, -516 & MINUS_ONE
 and continues it with restart_syscall after the second."""
 
 
-class _TimeArguments(NamedTuple):
+class _TimeoutArgumentLayout(NamedTuple):
     """The positions and format of a system call's time arguments, such as its timeout."""
 
     timeout: int
@@ -66,17 +66,17 @@ class _TimeArguments(NamedTuple):
 
 
 _SIGNATURES = {
-    _FUTEX: _TimeArguments(3),
-    _EPOLL_PWAIT2: _TimeArguments(3),
-    _NANOSLEEP: _TimeArguments(0, remaining=1),
-    _CLOCK_NANOSLEEP: _TimeArguments(2, remaining=3),
-    _SELECT: _TimeArguments(4, remaining=4, unit_ns=_MICROSECOND),
-    _PSELECT: _TimeArguments(4, remaining=4),
-    _PPOLL: _TimeArguments(2, remaining=2),
-    _SIGTIMEDWAIT: _TimeArguments(2),
-    _SEMTIMEDOP: _TimeArguments(3),
-    _TIMERFD_SETTIME: _TimeArguments(2, remaining=3, times=2),
-    _SETITIMER: _TimeArguments(1, remaining=2, unit_ns=_MICROSECOND, times=2),
+    _FUTEX: _TimeoutArgumentLayout(3),
+    _EPOLL_PWAIT2: _TimeoutArgumentLayout(3),
+    _NANOSLEEP: _TimeoutArgumentLayout(0, remaining=1),
+    _CLOCK_NANOSLEEP: _TimeoutArgumentLayout(2, remaining=3),
+    _SELECT: _TimeoutArgumentLayout(4, remaining=4, unit_ns=_MICROSECOND),
+    _PSELECT: _TimeoutArgumentLayout(4, remaining=4),
+    _PPOLL: _TimeoutArgumentLayout(2, remaining=2),
+    _SIGTIMEDWAIT: _TimeoutArgumentLayout(2),
+    _SEMTIMEDOP: _TimeoutArgumentLayout(3),
+    _TIMERFD_SETTIME: _TimeoutArgumentLayout(2, remaining=3, times=2),
+    _SETITIMER: _TimeoutArgumentLayout(1, remaining=2, unit_ns=_MICROSECOND, times=2),
 }
 _MILLISECONDS = {_EPOLL_WAIT: 3, _EPOLL_PWAIT: 3, _POLL: 2}
 """The calls that take an int of milliseconds, with its index."""
@@ -97,8 +97,8 @@ def _assemble_filter() -> bytes:
             seccomp.build_argument_equals_rule(index, one, rules[number], mask) for one in values
         )
     for number, index in _MILLISECONDS.items():
-        is_endless = seccomp.build_argument_above_rule(index, 0x7FFFFFFF, allow)
-        rules[number] = is_endless + seccomp.build_argument_above_rule(index, 0, trace)
+        is_endless = seccomp.build_argument_greater_than_rule(index, 0x7FFFFFFF, allow)
+        rules[number] = is_endless + seccomp.build_argument_greater_than_rule(index, 0, trace)
     return seccomp.assemble_filter({**rules, _RESTART_SYSCALL: trace})
 
 
@@ -134,7 +134,7 @@ class SyscallWithShortenedTimeout:
         `skew_ns` is the current error of the node's wall clock.
         """
         if self._signature is not None:
-            self._shorten_timeout_behind_pointer(self._signature, skew_ns)
+            self._shorten_timespec_timeout(self._signature, skew_ns)
         else:
             self._shorten_millisecond_timeout(self._registers[ORIG_RAX])
         if self._changed:
@@ -159,7 +159,7 @@ class SyscallWithShortenedTimeout:
         if syscall_number == _EPOLL_WAIT:
             self._changed[R8] = 0  # no signal mask
 
-    def _shorten_timeout_behind_pointer(self, signature: _TimeArguments, skew_ns: int) -> None:
+    def _shorten_timespec_timeout(self, signature: _TimeoutArgumentLayout, skew_ns: int) -> None:
         times = self._read_time_structs(self._get_argument(signature.timeout), signature)
         if times is None or (not any(times) and signature.times == 1):
             return
@@ -183,7 +183,7 @@ class SyscallWithShortenedTimeout:
             return int(found[1]) if (found := re.search(r"^clockid: (\d+)", info, re.MULTILINE)) else None
         return None
 
-    def _read_time_structs(self, address: int, signature: _TimeArguments) -> list[int] | None:
+    def _read_time_structs(self, address: int, signature: _TimeoutArgumentLayout) -> list[int] | None:
         """Read the timespecs or timevals at `address` in the thread's memory, as nanoseconds.
 
         `signature` gives their number and unit. Return None if the kernel would reject them as invalid.
@@ -206,7 +206,7 @@ class SyscallWithShortenedTimeout:
         ptrace.poke_words(self._thread, self._copy_address, words)
         self._changed[_ARGUMENTS[index]] = self._copy_address
 
-    def restore_after_return(self) -> bool:
+    def restore_original_arguments(self) -> bool:
         """Restore the registers and memory that `shorten` changed, after the system call has returned.
 
         Return whether the call was interrupted in such a way that the kernel may continue it with
@@ -221,13 +221,13 @@ class SyscallWithShortenedTimeout:
         ptrace.set_registers(self._thread, registers)
         try:
             if self._signature is not None:
-                self._convert_remaining_time(self._signature, result)
+                self._scale_remaining_timeout(self._signature, result)
         finally:
             ptrace.poke_words(self._thread, self._copy_address, self._overwritten)
             self._changed, self._overwritten = {}, []
         return registers[RAX] == _ERESTART_RESTARTBLOCK
 
-    def _convert_remaining_time(self, signature: _TimeArguments, result: int) -> None:
+    def _scale_remaining_timeout(self, signature: _TimeoutArgumentLayout, result: int) -> None:
         if signature.remaining is None or not (target := self._get_argument(signature.remaining)):
             return
         if signature.remaining == signature.timeout:
@@ -255,8 +255,8 @@ def shorten_syscall_timeout(
     """Shorten the timeout of the system call that a traced thread is about to make.
 
     The seccomp filter `FILTER` must have stopped the thread at that call. Returns the modified call, or None
-    if nothing was modified. When the system call returns, the caller must invoke `restore_after_return` on
-    the result. Raises OSError if the thread cannot be accessed.
+    if nothing was modified. When the system call returns, the caller must invoke `restore_original_arguments`
+    on the result. Raises OSError if the thread cannot be accessed.
 
     `interrupted` is the thread's previous call, if that was interrupted. If the thread is now continuing it
     with restart_syscall(2), the result is `interrupted` itself.

@@ -194,7 +194,7 @@ def _build_jump_instructions() -> dict[int, bytes]:
     }
 
 
-def read_entry_points(process: int) -> bytes:
+def read_clock_function_prologues(process: int) -> bytes:
     """Return the first bytes of each of the process's vDSO clock functions, which `patch` overwrites.
 
     Raises ProcessLookupError if the process has exited.
@@ -207,7 +207,7 @@ def read_entry_points(process: int) -> bytes:
 
 def is_patched(process: int) -> bool:
     """Return whether the process's vDSO is patched. Raises ProcessLookupError if it has exited."""
-    return read_entry_points(process) == b"".join(_build_jump_instructions().values())
+    return read_clock_function_prologues(process) == b"".join(_build_jump_instructions().values())
 
 
 def patch(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale = NORMAL_SPEED) -> None:
@@ -220,16 +220,16 @@ def patch(process: int, skew: Skew, since_ns: int, speed: ClusterTimeScale = NOR
     try:
         with ptrace.stop_process(process) as threads:
             for thread in threads:
-                if _is_at_instruction_unsafe_to_patch(thread, process):
+                if _is_thread_in_patch_region(thread, process):
                     with ptrace.block_signals(thread, signal.SIGTRAP):
-                        while _is_at_instruction_unsafe_to_patch(thread, process):
+                        while _is_thread_in_patch_region(thread, process):
                             ptrace.resume_until_next_stop(thread, step=True)
             write_patch(process, threads[0], skew, since_ns, speed)
     except PermissionError as error:
         raise _make_ptrace_denied_error(error) from error
 
 
-def _is_at_instruction_unsafe_to_patch(thread: int, process: int) -> bool:
+def _is_thread_in_patch_region(thread: int, process: int) -> bool:
     """Return whether a stopped thread is in the middle of vDSO code that must not be patched under it.
 
     That code is the bytes that the patch overwrites, and the instructions that read the skew's parameters.
@@ -296,10 +296,10 @@ def unpatch(process: int) -> None:
     """Stop the process and restore its original vDSO functions. Raises ProcessLookupError if it has
     exited."""
     with ptrace.stop_process(process) as threads:
-        write_original_code(process, threads[0])
+        restore_clock_functions(process, threads[0])
 
 
-def write_original_code(process: int, thread: int) -> None:
+def restore_clock_functions(process: int, thread: int) -> None:
     """Restore the original vDSO clock functions of a stopped process.
 
     `thread` is any thread of the process; ptrace writes to the memory through it.

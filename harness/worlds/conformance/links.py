@@ -55,7 +55,7 @@ async def healing_restores_all_links(probes: ProbeClient) -> None:
 async def a_cut_in_one_direction_stops_established_streams_until_it_heals(probes: ProbeClient) -> None:
     await probes.start()
     for name, receiver in (("cut", "n2"), ("whole", "n3")):
-        assert await probes.can_connect("n1", name, receiver)
+        assert await probes.try_connect_nodes("n1", name, receiver)
         assert await probes.ask("n1", "exchange", name, "before", suite.PATIENCE_SECONDS)
     await probes.cluster.cut([("n2", "n1")])
     assert not await probes.ask("n1", "exchange", "cut", "during", suite.SILENCE_SECONDS)
@@ -70,9 +70,9 @@ async def no_stream_opens_across_a_cut_in_either_direction(probes: ProbeClient) 
     await probes.cluster.cut([("n1", "n2")])
     assert not await probes.ask("n1", "dial", "forth", probes.cluster.address("n2"))
     assert not await probes.ask("n2", "dial", "back", probes.cluster.address("n1"))
-    assert await probes.can_connect("n2", "aside", "n3")
+    assert await probes.try_connect_nodes("n2", "aside", "n3")
     await probes.cluster.cut([])
-    assert await probes.can_connect("n1", "again", "n2")
+    assert await probes.try_connect_nodes("n1", "again", "n2")
 
 
 @check("cut")
@@ -139,7 +139,7 @@ async def added_latency_is_accurate_and_spares_other_links(probes: ProbeClient) 
     """Check that 10 ms of latency on one link add 10 ms to its round trip, and do not affect other links."""
     await probes.start()
     for name in ("n2", "n3"):
-        assert await probes.can_connect("n1", name, name)
+        assert await probes.try_connect_nodes("n1", name, name)
     before = {name: await _measure_round_trip_ms(probes, name) for name in ("n2", "n3")}
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=10.0)})
     await _await_round_trip_time(probes, "n2", before["n2"] + 10.0, tolerance_ms=suite.EXACT_MS)
@@ -153,8 +153,8 @@ async def _await_round_trip_time(
 ) -> None:
     """Wait until the round-trip time of a connection is within `tolerance_ms` of `expected_ms`.
 
-    `name` identifies a connection that node n1 has opened with `ProbeClient.can_connect`. The measurement is
-    repeated until a timeout, because a single one could be too slow on a busy machine.
+    `name` identifies a connection that node n1 has opened with `ProbeClient.try_connect_nodes`. The
+    measurement is repeated until a timeout, because a single one could be too slow on a busy machine.
     """
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
     while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > tolerance_ms:
@@ -176,7 +176,7 @@ async def tcp_delivers_everything_over_a_lossy_link(probes: ProbeClient) -> None
     message is overdue. It fails if more than a quarter of the messages need this help.
     """
     await probes.start("n1", "n2")
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     lossy = {("n1", "n2"): Shape(lost=0.3, twice=0.3, late=0.3)}
     await probes.cluster.shape(lossy)
     overdue = 0
@@ -201,7 +201,7 @@ async def a_long_message_arrives_whole_over_a_shaped_link(probes: ProbeClient) -
     delays packets must support both.
     """
     await probes.start("n1", "n2")
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=1.0), ("n2", "n1"): Shape(latency_ms=1.0)})
     assert await probes.ask("n1", "exchange", "s", "long " * 10_000, suite.PATIENCE_SECONDS)
 
@@ -266,7 +266,7 @@ async def _count_checksum_errors(probes: ProbeClient, node: str) -> int:
 @check("jitter", name="jitter_makes_times_differ_and_lets_nothing_overtake")
 async def jitter_varies_latency_without_reordering(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(jitter_ms=20.0)})
     times = await probes.ask("n1", "time_exchanges", "s", DATAGRAMS)
     assert max(times) - min(times) > 5.0, times
@@ -287,7 +287,7 @@ async def jitter_varies_latency_without_reordering(probes: ProbeClient) -> None:
 async def a_bandwidth_limit_slows_transfers(probes: ProbeClient) -> None:
     """Check that a bandwidth limit slows a transfer down to that rate, until it is removed."""
     await probes.start("n1", "n2")
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)})
     clock = asyncio.get_running_loop()
 
@@ -307,7 +307,7 @@ async def a_bandwidth_limit_slows_transfers(probes: ProbeClient) -> None:
 async def packet_loss_can_be_limited_to_udp_or_tcp(probes: ProbeClient) -> None:
     """Check that packet loss can be limited to UDP, or to TCP."""
     await probes.start()
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0, protocol="udp")})
     assert await probes.ask("n1", "exchange", "s", "a stream", suite.PATIENCE_SECONDS)
     await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
@@ -321,7 +321,7 @@ async def packet_loss_can_be_limited_to_udp_or_tcp(probes: ProbeClient) -> None:
 @check("message order")
 async def held_messages_all_arrive_in_another_order(probes: ProbeClient) -> None:
     await probes.start()
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     tags = [f"held {number}" for number in range(DATAGRAMS)]
     await probes.cluster.shape({("n1", "n2"): Shape(held=True)})
     for tag in tags:
@@ -340,7 +340,7 @@ async def held_messages_all_arrive_in_another_order(probes: ProbeClient) -> None
 @check("message order")
 async def opening_a_held_link_delivers_what_waited(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
-    assert await probes.can_connect("n1", "s", "n2")
+    assert await probes.try_connect_nodes("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(held=True)})
     await probes.ask("n1", "send", probes.cluster.address("n2"), "waited", DATAGRAMS)
     assert not await probes.ask("n1", "exchange", "s", str([*range(3000)]), suite.SILENCE_SECONDS)
@@ -355,12 +355,12 @@ async def reset_breaks_only_the_given_nodes_connections(probes: ProbeClient) -> 
     others."""
     await probes.start()
     for name, node in (("n2", "n2"), ("another", "n2"), ("n3", "n3")):
-        assert await probes.can_connect("n1", name, node)
+        assert await probes.try_connect_nodes("n1", name, node)
     assert await probes.cluster.reset_tcp_connections([("n2", "n1")]) == 2
     for name in ("n2", "another"):
         assert not await probes.ask("n1", "exchange", name, "over", suite.PATIENCE_SECONDS)
     assert await probes.ask("n1", "exchange", "n3", "goes on", suite.PATIENCE_SECONDS)
-    assert await probes.can_connect("n1", "again", "n2")
+    assert await probes.try_connect_nodes("n1", "again", "n2")
     assert await probes.cluster.reset_tcp_connections([("n2", "n3")]) == 0
     await assert_raises(InjectionError, probes.cluster.reset_tcp_connections([("n1", "n9")]))
 

@@ -301,7 +301,7 @@ class ProbeClient:
                 except ConnectionRefusedError:
                     await asyncio.sleep(0.01)
 
-    async def can_connect(self, node: str, name: str, other: str) -> bool:
+    async def try_connect_nodes(self, node: str, name: str, other: str) -> bool:
         """Make the test program on `node` open a TCP connection to the node `other`. Return whether that
         worked.
 
@@ -380,7 +380,7 @@ class ProbeClient:
         assert passing == set(links), f"{sorted(passing)} pass instead of {sorted(links)}"
 
     # The names of earlier releases.
-    dials = can_connect
+    dials = try_connect_nodes
     refuses = is_refusing_connections
     links_that_pass = find_working_links
     stream = open_connection

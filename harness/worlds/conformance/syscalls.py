@@ -17,7 +17,7 @@ _ENDLESS_SECONDS = 600.0
 
 @check("write trap")
 async def a_held_write_blocks_only_its_thread_and_is_made_afterwards(probes: ProbeClient) -> None:
-    async with _append_while_fault_holds_write(
+    async with _start_blocked_append(
         probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
     ) as response:
         assert await probes.ask("n1", "write", "other ") is None
@@ -41,9 +41,7 @@ async def a_hold_ends_after_its_time(probes: ProbeClient) -> None:
 
 @check("write trap")
 async def a_kill_after_a_hold_loses_the_held_write(probes: ProbeClient) -> None:
-    async with _append_while_fault_holds_write(
-        probes, SyscallFault("write", "kept", 1, "hold-kill", _ENDLESS_SECONDS)
-    ):
+    async with _start_blocked_append(probes, SyscallFault("write", "kept", 1, "hold-kill", _ENDLESS_SECONDS)):
         assert await probes.ask("n1", "pid"), "the other threads must run on"
         outcome = await _get_cluster(probes).disarm_syscall_fault("n1")
     assert outcome is not None and outcome["killed"]
@@ -59,7 +57,7 @@ async def a_kill_at_the_third_write_keeps_two_and_reaches_daemons(probes: ProbeC
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "append", "1")
     await probes.ask("n1", "append", "2", port=DAEMON_PORT)
-    async with _send_request(probes, "append", "3"):
+    async with _send_request_in_background(probes, "append", "3"):
         await _await_condition(lambda: probes.is_refusing_connections("n1", DAEMON_PORT))
     await _get_cluster(probes).disarm_syscall_fault("n1")
     assert [(record.node, record.expected) for record in probes.cluster.exits] == [("n1", True)]
@@ -103,11 +101,11 @@ async def disarming_or_a_kill_removes_a_syscall_fault(probes: ProbeClient) -> No
 
 @check("write trap", "pause")
 async def a_node_with_a_held_call_can_be_paused(probes: ProbeClient) -> None:
-    async with _append_while_fault_holds_write(
+    async with _start_blocked_append(
         probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
     ) as response:
         await probes.cluster.pause("n1")
-        async with _send_request(probes, "pid") as pid:
+        async with _send_request_in_background(probes, "pid") as pid:
             done, _ = await asyncio.wait([pid], timeout=suite.SILENCE_SECONDS)
             assert not done, "a paused node must not respond"
         await probes.cluster.resume("n1")
@@ -117,7 +115,7 @@ async def a_node_with_a_held_call_can_be_paused(probes: ProbeClient) -> None:
 
 @check("write trap", "clock offset")
 async def the_clock_of_a_node_with_a_syscall_fault_can_be_skewed(probes: ProbeClient) -> None:
-    async with _append_while_fault_holds_write(
+    async with _start_blocked_append(
         probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
     ) as response:
         await probes.cluster.set_clock("n1", Skew(offset=1000.0))
@@ -136,7 +134,7 @@ def _get_cluster(probes: ProbeClient) -> SyscallFaultCluster:
 
 
 @asynccontextmanager
-async def _append_while_fault_holds_write(
+async def _start_blocked_append(
     probes: ProbeClient, fault: SyscallFault
 ) -> AsyncIterator[asyncio.Future[Any]]:
     """Start a write on node n1, and wait until the system call fault `fault` is blocking it.
@@ -151,13 +149,15 @@ async def _append_while_fault_holds_write(
     async def is_held() -> bool:
         return await cluster.count_file_calls("n1") != before
 
-    async with _send_request(probes, "append", "held") as response:
+    async with _send_request_in_background(probes, "append", "held") as response:
         await _await_condition(is_held)
         yield response
 
 
 @asynccontextmanager
-async def _send_request(probes: ProbeClient, *request: str) -> AsyncIterator[asyncio.Future[Any]]:
+async def _send_request_in_background(
+    probes: ProbeClient, *request: str
+) -> AsyncIterator[asyncio.Future[Any]]:
     """Send a request to n1, and yield the future of its response, which may never come."""
     async with probes.open_connection("n1") as stream:
         response = asyncio.ensure_future(send_probe_request(*stream, *request))

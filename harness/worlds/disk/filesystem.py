@@ -156,12 +156,12 @@ class FileSystem:
         file.content.sync(written_up_to)
         self._names.sync(file.last)
 
-    def mark_unsynced_as_lost(self, inode: int) -> None:
+    def record_failed_fsync(self, inode: int) -> None:
         """Record that an fsync of a file failed, so that a power cut will undo the file's unsynced writes.
 
         `inode` is the file's FUSE node id.
         """
-        self._get_file(inode).content.mark_unsynced_as_lost()
+        self._get_file(inode).content.record_failed_fsync()
 
     def _get_file(self, inode: int) -> _File:
         try:
@@ -202,7 +202,7 @@ class FileSystem:
         directory, name, _ = self._parse_directory_entry(request)
         return self._find_entry(directory, name)[1]
 
-    def _finish_creating_file(
+    def _register_created_file(
         self, request: Request, directory: _File, name: str, path: str
     ) -> tuple[_File, bytes]:
         """Register a file or directory that a FUSE request has just created.
@@ -227,17 +227,17 @@ class FileSystem:
     def _make_symlink(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request)
         os.symlink(_decode_name(request.body, len(os.fsencode(name)) + 1), path)
-        return self._finish_creating_file(request, directory, name, path)[1]
+        return self._register_created_file(request, directory, name, path)[1]
 
     def _handle_mknod(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 16)
         os.mknod(path, *_MAKE.unpack_from(request.body))
-        return self._finish_creating_file(request, directory, name, path)[1]
+        return self._register_created_file(request, directory, name, path)[1]
 
     def _make_directory(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 8)
         os.mkdir(path, *_MAKE.unpack_from(request.body))
-        return self._finish_creating_file(request, directory, name, path)[1]
+        return self._register_created_file(request, directory, name, path)[1]
 
     def _make_hard_link(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, _LINK.size)
@@ -359,7 +359,7 @@ class FileSystem:
         directory, name, path = self._parse_directory_entry(request, 16)
         (mode,) = _CREATE.unpack_from(request.body)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
-        file, entry = self._finish_creating_file(request, directory, name, path)
+        file, entry = self._register_created_file(request, directory, name, path)
         return entry + self._open_file(request._replace(inode=file.number))
 
     def _close_file(self, request: Request) -> bytes:

@@ -208,7 +208,7 @@ def _encode_init_response(body: memoryview) -> bytes:
 # --- Bodies
 
 
-def is_request_for_write_access(request: Request) -> bool:
+def is_open_for_writing(request: Request) -> bool:
     """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
 

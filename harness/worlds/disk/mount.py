@@ -87,18 +87,18 @@ class Disk:
         self._calls: SimpleQueue[tuple[Callable[[], None], SimpleQueue[Exception | None]]] = SimpleQueue()
         self._woken, self._wake = os.pipe()
         self._poll.register(self._woken, select.POLLIN)
-        threading.Thread(target=self._run_thread, name="disk", daemon=True).start()
+        threading.Thread(target=self._run_fuse_thread, name="disk", daemon=True).start()
 
     def boot(self) -> None:
         """Mount the disk afresh, with an empty page cache. No process may be running on the node. Raises
         OSError."""
         self._unmount()
-        self._call_on_thread(self._mount)
+        self._call_on_fuse_thread(self._mount)
         self._mounted = True
 
     def cut_power(self) -> None:
         """Fail all pending and future operations, and unmount the disk."""
-        self._call_on_thread(self._abort_fuse_session)
+        self._call_on_fuse_thread(self._abort_fuse_session)
         self._unmount()
 
     def lose_unsynced_changes(self) -> None:
@@ -106,7 +106,7 @@ class Disk:
 
         The disk must be unmounted, and no process may be running on the node.
         """
-        self._call_on_thread(self._lose_unsynced_changes)
+        self._call_on_fuse_thread(self._lose_unsynced_changes)
 
     def make_all_durable(self) -> None:
         """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
@@ -114,10 +114,10 @@ class Disk:
         No process may be running on the node.
         """
         self._unmount()
-        self._call_on_thread(self._make_all_durable)
+        self._call_on_fuse_thread(self._make_all_durable)
 
     def set_condition(self, condition: str) -> None:
-        self._call_on_thread(lambda: self._change_condition(condition))
+        self._call_on_fuse_thread(lambda: self._change_condition(condition))
 
     def set_crash_point(self, step: CrashStep, cut: Callable[[], None]) -> None:
         """Arrange for a power cut during the next fsync.
@@ -125,14 +125,14 @@ class Disk:
         When that fsync reaches the stage `step`, such as "synced", the callback `cut` is called to cut the
         power. It runs on the thread that serves FUSE requests.
         """
-        self._call_on_thread(lambda: self._store_crash_point(_CrashPoint(step, cut)))
+        self._call_on_fuse_thread(lambda: self._store_crash_point(_CrashPoint(step, cut)))
 
     def clear_crash_point(self) -> None:
         """Cancel the power cut that `set_crash_point` scheduled.
 
         If the power was already cut, it stays off, and `has_no_power` remains true.
         """
-        self._call_on_thread(lambda: self._store_crash_point(None))
+        self._call_on_fuse_thread(lambda: self._store_crash_point(None))
 
     def _unmount(self) -> None:
         """Unmount the disk, if it is mounted.
@@ -144,7 +144,7 @@ class Disk:
             self._mounted = False
             linux.unmount(self._path)
 
-    def _call_on_thread(self, function: Callable[[], None]) -> None:
+    def _call_on_fuse_thread(self, function: Callable[[], None]) -> None:
         """Run a function on the disk's thread, wait for it, and re-raise its exception."""
         done: SimpleQueue[Exception | None] = SimpleQueue()
         self._calls.put((function, done))
@@ -154,7 +154,7 @@ class Disk:
 
     # --- The disk's own thread
 
-    def _run_thread(self) -> None:
+    def _run_fuse_thread(self) -> None:
         try:
             self._run_fuse_event_loop()
         except BaseException:
@@ -244,7 +244,7 @@ class Disk:
         return handle_modification
 
     def _handle_open(self, request: Request) -> bytes | DelayedResponse:
-        if self._condition == "read-only" and fuse.is_request_for_write_access(request):
+        if self._condition == "read-only" and fuse.is_open_for_writing(request):
             raise OSError(errno.EROFS, "the disk is read-only")
         return self._filesystem.handlers[fuse.OPEN](request)
 
@@ -261,7 +261,7 @@ class Disk:
 
     def _handle_fsync(self, request: Request) -> bytes | DelayedResponse:
         if self._condition == "failing":
-            self._filesystem.mark_unsynced_as_lost(request.inode)
+            self._filesystem.record_failed_fsync(request.inode)
             raise OSError(errno.EIO, "the disk has failed to write")
         began, crash_point, seconds = time.monotonic(), self._crash_point, 0.0
         if self._condition == "slow" and self._random.random() < 0.5:

@@ -74,10 +74,10 @@ class UnsyncedWrites:
 
     def _add_undo_record(self, offset: int, length: int, old_bytes: bytes, old_size: int) -> None:
         now = time.monotonic()
-        self._commit_expired_changes(now)
+        self._write_back_old_changes(now)
         self._changes.append(_WriteUndoRecord(now, offset, length, old_bytes, old_size))
 
-    def _commit_expired_changes(self, now: float) -> None:
+    def _write_back_old_changes(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
             self._commit_oldest_change()
 
@@ -98,9 +98,9 @@ class UnsyncedWrites:
             one for one in self._dropped if one.offset >= end or one.offset + one.length <= change.offset
         ]
 
-    def mark_unsynced_as_lost(self) -> None:
+    def record_failed_fsync(self) -> None:
         """Record that an fsync failed: the unsynced changes stay readable, but a power cut will undo them."""
-        self._commit_expired_changes(time.monotonic())
+        self._write_back_old_changes(time.monotonic())
         self._dropped += self._changes
         self._changes.clear()
 
@@ -113,7 +113,7 @@ class UnsyncedWrites:
         If `may_keep_some` is true, a random part of the unsynced changes survives. Otherwise all of them are
         lost.
         """
-        self._commit_expired_changes(time.monotonic())
+        self._write_back_old_changes(time.monotonic())
         survivors = random.randrange(len(self._changes) + 1) if may_keep_some else 0
         while len(self._changes) > survivors:
             change = self._changes.pop()
@@ -177,12 +177,12 @@ class DirectoryJournal:
         `undo` is called if a power cut loses the operation. `commit` is called when it becomes durable.
         """
         now = time.monotonic()
-        self._commit_expired_changes(now)
+        self._write_back_old_changes(now)
         self.number += 1
         self._steps.append(_DirectoryUndoRecord(now, self.number, undo, commit))
         return self.number
 
-    def _commit_expired_changes(self, now: float) -> None:
+    def _write_back_old_changes(self, now: float) -> None:
         while self._steps and now - self._steps[0].at > WRITTEN_BACK_SECONDS:
             self._commit_oldest_change()
 
@@ -196,7 +196,7 @@ class DirectoryJournal:
 
         If `may_keep_some` is true, a random number of them is undone. Otherwise all of them are.
         """
-        self._commit_expired_changes(time.monotonic())
+        self._write_back_old_changes(time.monotonic())
         survivors = random.randrange(len(self._steps) + 1) if may_keep_some else 0
         while len(self._steps) > survivors:
             self._steps.pop().undo()

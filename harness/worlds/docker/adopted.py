@@ -139,7 +139,7 @@ class AdoptedCluster(ContainerCluster):
     def _start_supervisor(self, node: str) -> HarnessTunnelEnd:
         command = self._own.build_module_command("supervisor", self._found[node].id)
         attached = self._engine.start_command(self._attached[HUB].container, command)
-        end, _ = self._await_first_message(attached, f"{self._make_resource_name(HUB)}, for {node},")
+        end, _ = self._open_control_tunnel(attached, f"{self._make_resource_name(HUB)}, for {node},")
         return end
 
     async def close(self) -> None:
@@ -193,14 +193,14 @@ class AdoptedCluster(ContainerCluster):
                     f"{', '.join(changed)} could not be restored to its running state: splitbrain clean "
                     "--machines tries again, and reports the obstacle"
                 )
-            self._engine.remove(self._attached[HUB].container)
+            self._engine.remove_container(self._attached[HUB].container)
 
     def _read_container_status(self, container: str) -> str:
         """Return the container's status, such as "running" or "exited", or "removed" if it does not exist."""
         try:
             state: str = self._engine.api.inspect_container(container)["State"]["Status"]
         except Exception as error:
-            if not self._engine.is_not_found(error):
+            if not self._engine.is_not_found_error(error):
                 raise
             return "removed"
         return state
@@ -278,11 +278,11 @@ class AdoptedCluster(ContainerCluster):
         if starting is not None:
             starting.add_done_callback(lambda task: _disconnect_clients(task, record.node))
         if not record.expected:
-            task = asyncio.create_task(self._await_restart(record.node))
+            task = asyncio.create_task(self._watch_for_automatic_restart(record.node))
             self._restart_watchers.add(task)
             task.add_done_callback(self._restart_watchers.discard)
 
-    async def _await_restart(self, node: str) -> None:
+    async def _watch_for_automatic_restart(self, node: str) -> None:
         """Wait to see whether Docker's restart policy restarts the node's container after it has exited.
 
         If it does, the node counts as running again.
@@ -387,7 +387,7 @@ def _inspect_container(engine: Engine, name: str) -> ContainerInfo:
         with engine.translate_errors(f"find the container {name}"):
             container = engine.api.inspect_container(name)
     except SetupError as error:
-        if not engine.is_not_found(error.__cause__):
+        if not engine.is_not_found_error(error.__cause__):
             raise
         raise SetupError(
             f"there is no container {name} on the Docker engine at {engine.url}: docker ps lists those that "

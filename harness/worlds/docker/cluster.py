@@ -322,12 +322,12 @@ class DockerCluster(ContainerCluster):
         from docker.types import EndpointConfig
 
         place = EndpointConfig(self._engine.api._version, ipv4_address=self.address(node))
-        rights: Mapping[str, Sequence[str]] = _WITH_DISKS if self._has_disks else {}
+        rights: Mapping[str, Sequence[str]] = _WITH_DISKS if self._supports_disk_faults else {}
         return self._start_container(
             node,
             self._image.name,
             self._image.build_module_command(
-                "node", self.get_home_directory(node), *(["disk"] if self._has_disks else [])
+                "node", self.get_home_directory(node), *(["disk"] if self._supports_disk_faults else [])
             ),
             hostname=node,
             environment={"PATH": self._image.environment.get("PATH", os.defpath)},

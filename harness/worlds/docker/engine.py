@@ -132,7 +132,7 @@ class Engine:
             return False
         return True
 
-    def is_not_found(self, error: object) -> bool:
+    def is_not_found_error(self, error: object) -> bool:
         """Return whether `error` is the Docker SDK's NotFound exception."""
         return isinstance(error, self._errors.NotFound)
 
@@ -143,7 +143,7 @@ class Engine:
             with self.translate_errors(f"look for the image {name}"):
                 self.api.inspect_image(name)
         except SetupError as error:
-            if self.is_not_found(error.__cause__):
+            if self.is_not_found_error(error.__cause__):
                 return False
             raise
         return True
@@ -223,7 +223,7 @@ class Engine:
                 attached = AttachedStreams(made, self.api.attach_socket(made, streams))
                 self.api.start(made)
             except BaseException:
-                self.remove(made)
+                self.remove_container(made)
                 if attached is not None:
                     attached.close_and_wait()
                 raise
@@ -258,7 +258,7 @@ class Engine:
         except self._errors.NotFound:
             pass
 
-    def remove(self, container: str) -> None:
+    def remove_container(self, container: str) -> None:
         """Kill and remove the container, and wait until it is gone."""
         try:
             self.api.remove_container(container, v=True, force=True)

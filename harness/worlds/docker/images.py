@@ -108,7 +108,7 @@ def build_image_with_packages(
 
     Their dependencies are included. The copy is built only if it does not exist yet.
     """
-    if not (files := packages.list_files_with_dependencies(packages.require_installed(names))):
+    if not (files := packages.list_files_with_dependencies(packages.find_required_packages(names))):
         return base
     paths = [path for path, _ in files]
     name = f"{base.name}-{bundle.compute_fingerprint(paths)}"

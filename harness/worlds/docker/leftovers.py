@@ -40,7 +40,7 @@ def remove_leftovers(engine: Engine) -> Iterator[str]:
             if container["Labels"][RUN] not in alive:
                 if ADOPTED in container["Labels"]:
                     yield from _undo_faults(engine, container["Id"])
-                engine.remove(container["Id"])
+                engine.remove_container(container["Id"])
                 yield f"container {container['Names'][0].removeprefix('/')}"
         for network in networks:
             if network["Labels"][RUN] not in alive and engine.remove_network(network["Id"]):
@@ -80,7 +80,7 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
     try:
         archive = engine.get_archive(hub, faults.DIRECTORY)
     except Exception as error:
-        if engine.is_not_found(error):
+        if engine.is_not_found_error(error):
             return  # the hub died before it created the directory
         raise
     with archive:
@@ -92,7 +92,7 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
                     name = engine.api.inspect_container(container)["Name"].removeprefix("/")
                     yield f"faults of {name}: it runs again"
             except Exception as error:
-                if not engine.is_not_found(error):  # a container that its owner removed needs nothing
+                if not engine.is_not_found_error(error):  # a container that its owner removed needs nothing
                     raise
 
 

@@ -19,7 +19,7 @@ from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
-from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.control import ControlChannel, encode_shapes, to_numbered_links
 from splitbrain.harness.worlds.real.disk_faults import DiskFaultCluster
 from splitbrain.harness.worlds.real.threads import run_on_thread
@@ -98,11 +98,11 @@ class ContainerCluster(DiskFaultCluster):
     ) -> tuple[HarnessTunnelEnd, Any]:
         """Start one of the run's containers. Return the connection to it, and the first message that it
         sent."""
-        return self._await_first_message(
+        return self._open_control_tunnel(
             self._start_and_attach(role, image, command, **settings), self._make_resource_name(role)
         )
 
-    def _await_first_message(self, attached: AttachedStreams, name: str) -> tuple[HarnessTunnelEnd, Any]:
+    def _open_control_tunnel(self, attached: AttachedStreams, name: str) -> tuple[HarnessTunnelEnd, Any]:
         try:
             _, greeting = read_frame(attached.read)
         except EOFError:
@@ -130,7 +130,7 @@ class ContainerCluster(DiskFaultCluster):
             with self._engine.translate_errors(f"read {path} of {node}"):
                 archive = self._engine.get_archive(self.get_container_name(node), path)
         except SetupError as error:
-            if self._engine.is_not_found(error.__cause__):
+            if self._engine.is_not_found_error(error.__cause__):
                 raise FileNotFoundError(path) from None
             raise
         with archive:
@@ -196,9 +196,9 @@ class ContainerCluster(DiskFaultCluster):
         if self._hub_network != hub.read_network_namespace_id():
             sock = await run_on_thread(self._open_connection_through_hub, self.address(node), port)
         else:
-            sock = dial_guard.SocketExemptFromDialGuard(socket.AF_INET, socket.SOCK_STREAM)
+            sock = dial_guard.UnrestrictedSocket(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            if isinstance(sock, dial_guard.SocketExemptFromDialGuard):
+            if isinstance(sock, dial_guard.UnrestrictedSocket):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
             return await loop.create_connection(factory, sock=sock)
@@ -221,9 +221,11 @@ class ContainerCluster(DiskFaultCluster):
             raise OSError(int(answer), os.strerror(int(answer)))
         return stream.open_relay_socket()
 
-    async def _start_client_host(self, at_node: str | None) -> ClientHost:
+    async def _start_client_host(self, at_node: str | None) -> ClientHostConnection:
         attached = await run_on_thread(self._start_client_container, at_node)
-        return await ClientHost.from_socket(attached.open_relay_socket(), self._directory / "clients.log")
+        return await ClientHostConnection.from_socket(
+            attached.open_relay_socket(), self._directory / "clients.log"
+        )
 
     def _get_extra_hosts_entries(self) -> dict[str, str]:
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""

@@ -104,24 +104,24 @@ class _ContainerSupervisor:
                 if self._follower is not None:
                     self._follower.join()
             case "pause":
-                state = self._inspect_state()
+                state = self._inspect_container_state()
                 if not state["Paused"]:
                     self._note.write(state["StartedAt"])
                     self._engine.pause(self._name)
             case "resume":
-                if self._inspect_state()["Paused"]:
+                if self._inspect_container_state()["Paused"]:
                     self._engine.unpause(self._name)
                     self._note.clear()
             case op:
                 raise RequestRejected(f"unknown request {op!r}")
 
-    def _inspect_state(self) -> Any:
+    def _inspect_container_state(self) -> Any:
         return self._engine.inspect_container(self._name)["State"]
 
     # --- The container's main process
 
     def _start_container(self, process_id: int, log: int) -> None:
-        state = self._inspect_state()
+        state = self._inspect_container_state()
         if self._asked and state["Running"]:
             raise RequestRejected(
                 "the harness had stopped it, and another tool has restarted it: turn that tool off during a "
@@ -137,7 +137,7 @@ class _ContainerSupervisor:
         self._follower.start()
 
     def _send_signal(self, signal_name: str) -> None:
-        state = self._inspect_state()
+        state = self._inspect_container_state()
         if not state["Running"]:
             return
         self._asked = True

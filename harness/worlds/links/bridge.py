@@ -102,7 +102,7 @@ class Bridge:
             self._cut = before
             raise
         if self._queues is None:
-            self._update_switch()
+            self._configure_userspace_switch()
 
     def shape(self, shapes: Shapes) -> None:
         """Apply loss, delay and the like to the links in `shapes`, and return all other links to normal.
@@ -110,10 +110,10 @@ class Bridge:
         During the change, packets may be duplicated, and packets that are waiting in a queue may be lost.
         Raises NftablesError or OSError, after which the state of the links is unknown.
         """
-        self._queues = self._install_queues(shapes)
+        self._queues = self._install_netem_queues(shapes)
         self._shapes = shapes
         if self._queues is None:
-            self._update_switch()
+            self._configure_userspace_switch()
         self._apply_nftables_rules()
         if self._queues is not None and self._switch is not None:
             self._switch.configure([])
@@ -147,7 +147,7 @@ class Bridge:
 
     # --- Shaping, by netem or by the switch
 
-    def _install_queues(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
+    def _install_netem_queues(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
         """Install a netem queue for each link in `shapes`.
 
         Returns a mapping from (input port, output port, protocol) to the `tc` class id of the queue for those
@@ -162,7 +162,7 @@ class Bridge:
         chosen = {
             (port, end, shape["protocol"]): queues.add(end, shape, port)
             for shape, links in shapes
-            for port, _, end in self._list_routes_of_links(links)
+            for port, _, end in self._list_bridge_routes(links)
             if end in there
         }
         if self._has_netem is None and chosen:
@@ -175,19 +175,19 @@ class Bridge:
             return None  # netem may refuse some combinations of shapes on one port
         return chosen
 
-    def _update_switch(self) -> None:
+    def _configure_userspace_switch(self) -> None:
         """Tell the user-space switch which links to delay or degrade. Links that are cut are left out."""
         if self._switch is None:
             self._switch = UserspaceSwitch()
         cut = set(self._cut)
         self._switch.configure(
             [
-                (shape, self._list_routes_of_links([link for link in links if tuple(link) not in cut]))
+                (shape, self._list_bridge_routes([link for link in links if tuple(link) not in cut]))
                 for shape, links in self._shapes
             ]
         )
 
-    def _list_routes_of_links(self, links: Sequence[Link]) -> list[Route]:
+    def _list_bridge_routes(self, links: Sequence[Link]) -> list[Route]:
         return [
             (port.name, end.address, end.name)
             for sender, receiver in links
@@ -200,14 +200,14 @@ class Bridge:
     def _apply_nftables_rules(self) -> None:
         commands = "".join(f"flush chain {self._table} {name}\n" for name in ("carried", "queued", "new"))
         commands += f"flush set {self._table} cut\n"
-        if pairs := _format_port_pairs(self._list_routes_of_links(self._cut)):
+        if pairs := _format_port_pairs(self._list_bridge_routes(self._cut)):
             commands += f"add element {self._table} cut {{ {pairs} }}\n"
         if self._queues is None:
             for protocol in sorted({shape["protocol"] for shape, _ in self._shapes}):
                 links = [
                     link for shape, some in self._shapes if shape["protocol"] == protocol for link in some
                 ]
-                if pairs := _format_port_pairs(self._list_routes_of_links(links)):
+                if pairs := _format_port_pairs(self._list_bridge_routes(links)):
                     rule = f"{_format_protocol_match(protocol)} iifname . oifname {{ {pairs} }} drop"
                     commands += f"add rule {self._table} carried {rule}\n"
         for protocol in sorted({protocol for _, _, protocol in self._queues or ()}):

@@ -121,7 +121,7 @@ class _DatagramQueue:
 
 
 @dataclass(slots=True)
-class _ConnectionQueue:
+class _TcpSegmentQueue:
     """A queue of the TCP segments that are held back in one direction of one connection."""
 
     prefix: bytes
@@ -166,7 +166,7 @@ class HeldPacketQueues(Generic[_Link]):
         self._offload_bytes = offload_bytes
         self._ip_offset = offload_bytes + link_header_bytes
         self._shapes: Mapping[_Link, Shape] = {}
-        self._queues: dict[tuple[_Link, bytes], _ConnectionQueue | _DatagramQueue] = {}
+        self._queues: dict[tuple[_Link, bytes], _TcpSegmentQueue | _DatagramQueue] = {}
 
     def configure(self, shapes: Mapping[_Link, Shape], now: float) -> list[tuple[_Link, bytes]]:
         """Set which links hold back their packets, according to each link's `Shape`.
@@ -205,8 +205,8 @@ class HeldPacketQueues(Generic[_Link]):
             # A piece has complete checksums, and needs no offload.
             prefix = bytes(self._offload_bytes) + frame[self._offload_bytes : self._ip_offset]
             connection = segment.addresses + segment.tcp_header[:4]
-            queue = self._queues.setdefault((link, connection), _ConnectionQueue(prefix))
-            assert isinstance(queue, _ConnectionQueue)
+            queue = self._queues.setdefault((link, connection), _TcpSegmentQueue(prefix))
+            assert isinstance(queue, _TcpSegmentQueue)
             queue.add(segment)
         if queue.due == math.inf:
             self._schedule_next_release(link, queue, now)
@@ -224,7 +224,7 @@ class HeldPacketQueues(Generic[_Link]):
         return min((queue.due for queue in self._queues.values()), default=math.inf)
 
     def _schedule_next_release(
-        self, link: _Link, queue: _ConnectionQueue | _DatagramQueue, now: float
+        self, link: _Link, queue: _TcpSegmentQueue | _DatagramQueue, now: float
     ) -> None:
         shape = self._shapes[link]
         is_waiting = shape.held or not queue.items

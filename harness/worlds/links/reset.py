@@ -41,13 +41,13 @@ Connection = tuple[tuple[str, int], tuple[str, int]]
 
 def main() -> None:
     try:
-        found = reset(**json.loads(sys.argv[1]))
+        found = reset_connections(**json.loads(sys.argv[1]))
     except OSError as error:
         sys.exit(error.strerror)
     sys.stdout.write(json.dumps(found) + "\n")
 
 
-def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Connection]:
+def reset_connections(peers: Collection[str], spared: Collection[int] = ()) -> list[Connection]:
     """Reset the connections between the calling thread's network namespace and `peers`, and return them.
 
     Connections with a port in `spared`, at either end, are left alone. Raises OSError if the kernel refuses.

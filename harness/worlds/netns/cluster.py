@@ -43,7 +43,7 @@ from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
-from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import (
     ControlChannel,
@@ -250,7 +250,7 @@ class NetnsCluster(DiskFaultCluster):
                 "directory": self.get_home_directory(node),
                 "address": self.address(node),
                 "fd": fd,
-                "disk": self._has_disks,
+                "disk": self._supports_disk_faults,
             }
             for node, fd in zip(self.nodes, fds[1:], strict=True)
         ]
@@ -323,7 +323,7 @@ class NetnsCluster(DiskFaultCluster):
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
         (fd,) = await self._send_request_to_hub({"op": "socket"})
-        sock = dial_guard.SocketExemptFromDialGuard(fileno=fd)
+        sock = dial_guard.UnrestrictedSocket(fileno=fd)
         try:
             sock.setblocking(False)
             await loop.sock_connect(sock, (self.address(node), port))
@@ -334,7 +334,7 @@ class NetnsCluster(DiskFaultCluster):
         self._transports.add(transport)
         return transport, protocol
 
-    async def _start_client_host(self, at_node: str | None) -> ClientHost:
+    async def _start_client_host(self, at_node: str | None) -> ClientHostConnection:
         request = {
             "op": "clients",
             "at": None if at_node is None else self._index[at_node],
@@ -346,7 +346,7 @@ class NetnsCluster(DiskFaultCluster):
         try:
             with theirs, log.open("ab") as file:
                 await self._send_request_to_hub(request, [theirs.fileno(), file.fileno()])
-            return await ClientHost.from_socket(ours, log)
+            return await ClientHostConnection.from_socket(ours, log)
         except BaseException:
             ours.close()
             raise

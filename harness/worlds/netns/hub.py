@@ -177,7 +177,7 @@ def _enter_user_namespace() -> None:
     privilege in the parent namespace, so a child process stays there to write the maps.
     """
     alone = IdMaps(f"0 {os.geteuid()} 1", f"0 {os.getegid()} 1", "deny")
-    choices = [_make_identity_id_maps(), alone] if os.geteuid() == 0 else [alone]
+    choices = [_make_one_to_one_id_maps(), alone] if os.geteuid() == 0 else [alone]
     gate_read, gate_write = os.pipe()
     mapper = os.fork()
     if mapper == 0:
@@ -210,7 +210,7 @@ class IdMaps(NamedTuple):
     """Set to "deny" for an unprivileged map, so that no process can drop a group that restricts it."""
 
 
-def _make_identity_id_maps() -> IdMaps:
+def _make_one_to_one_id_maps() -> IdMaps:
     def make_identity_map(path: str) -> str:
         extents = [line.split() for line in Path(path).read_text().splitlines()]
         return "".join(f"{first} {first} {count}\n" for first, _, count in extents)

@@ -58,7 +58,7 @@ def main() -> None:
 async def _serve(fd: int) -> None:
     reader, writer = await asyncio.open_connection(sock=socket.socket(fileno=fd))
     sys.path[:] = await _receive_message(reader) or sys.path
-    clients = _ClientRegistry(writer)
+    clients = _ClientRpcServer(writer)
     try:
         while True:
             clients.dispatch(await _receive_message(reader))
@@ -71,7 +71,7 @@ async def _receive_message(reader: asyncio.StreamReader) -> Any:
     return pickle.loads(await reader.readexactly(length))
 
 
-class _ClientRegistry:
+class _ClientRpcServer:
     """The server that creates, calls and closes client objects in this process, at the harness's request."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
@@ -86,7 +86,7 @@ class _ClientRegistry:
         """Start handling one request from the harness."""
         match message:
             case ("speed", call, speed):
-                self._start_call(call, _set_speed(speed))
+                self._start_call(call, _set_clock_speed(speed))
             case ("make", call, client, pickled):
                 self._start_call(call, self._create_client(client, pickled))
             case ("call", call, client, method, arguments, keywords):
@@ -127,20 +127,20 @@ class _ClientRegistry:
             await self._slots.acquire()
             thread = _WorkerThread()
             made = thread.submit(partial(factory, *arguments))
-            watch = asyncio.create_task(self._release_cpu_slot_when_constructor_idles(thread, made))
+            watch = asyncio.create_task(self._release_semaphore_when_idle(thread, made))
             self._watched.add(watch)
             watch.add_done_callback(self._watched.discard)
             try:
                 client = await asyncio.shield(made)
             except BaseException:  # the call was cancelled, or the factory raised
-                made.add_done_callback(partial(_clean_up_cancelled_client_creation, thread))
+                made.add_done_callback(partial(_discard_cancelled_client, thread))
                 raise
             self._threads[client_id] = thread
         self._clients[client_id] = client
         kind = type(client)
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
-    async def _release_cpu_slot_when_constructor_idles(
+    async def _release_semaphore_when_idle(
         self, thread: _WorkerThread, client_future: asyncio.Future[Any]
     ) -> None:
         """Release the semaphore that limits concurrent client constructors, once this constructor is idle.
@@ -187,14 +187,14 @@ class _ClientRegistry:
                 thread.stop()
 
 
-async def _set_speed(speed: ClusterTimeScale) -> None:
+async def _set_clock_speed(speed: ClusterTimeScale) -> None:
     from splitbrain.harness.worlds.clocks import faster  # imported late: few runs need it
 
     faster.accelerate_own_process(speed)
     sys.setswitchinterval(sys.getswitchinterval() * speed.factor)  # each wait for the GIL is a traced call
 
 
-def _clean_up_cancelled_client_creation(thread: _WorkerThread, client_future: asyncio.Future[Any]) -> None:
+def _discard_cancelled_client(thread: _WorkerThread, client_future: asyncio.Future[Any]) -> None:
     """Clean up after a client's creation was cancelled: stop its thread, and close the client if it
     exists."""
     if not client_future.cancelled() and client_future.exception() is None:

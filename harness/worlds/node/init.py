@@ -234,20 +234,18 @@ class _InitProcess:
                 self._limiter.set_limits(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
-                self._call_with_skew_controller(lambda clock: clock.set_skew(skew))
+                self._call_clock_controller(lambda clock: clock.set_skew(skew))
             case "speed":
-                self._set_speed(ClusterTimeScale(**request["speed"]))
+                self._set_clock_speed(ClusterTimeScale(**request["speed"]))
             case "host time":
                 return time.time_ns()
             case "time":
                 main = self._find_pid(request["id"])
                 return (
-                    None
-                    if main is None
-                    else self._call_with_skew_controller(lambda clock: clock.read_time(main))
+                    None if main is None else self._call_clock_controller(lambda clock: clock.read_time(main))
                 )
             case "reset":
-                return reset.reset(request["peers"], request["spared"])
+                return reset.reset_connections(request["peers"], request["spared"])
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
             case "arm":
@@ -276,9 +274,9 @@ class _InitProcess:
         if request["alone"]:
             self._kill_all_processes()
         watch = request.get("watch")
-        followed = self._clock is not None and self._clock.is_tracing
+        followed = self._clock is not None and self._clock.must_trace_new_children
         serves = self._faults is not None and self._faults.has_disk
-        spawn: Spawn = spawn_forked if followed or serves or watch else _spawn
+        spawn: Spawn = fork_and_exec if followed or serves or watch else _spawn
         if request["user"] is not None:
             spawn = partial(self._spawn_as, request["user"])
         with (
@@ -289,7 +287,7 @@ class _InitProcess:
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
         if self._clock is not None and followed:
-            self._call_with_skew_controller(lambda clock: clock.trace_new_child(made))
+            self._call_clock_controller(lambda clock: clock.trace_new_child(made))
 
     def _get_or_start_syscall_supervisor(self, calls: list[str]) -> SyscallSupervisor:
         """Return the node's `SyscallSupervisor`, and start it on first use.
@@ -350,7 +348,7 @@ class _InitProcess:
                 raise RequestRejected(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
             time.sleep(0.0002)
 
-    def _set_speed(self, speed: ClusterTimeScale) -> None:
+    def _set_clock_speed(self, speed: ClusterTimeScale) -> None:
         from splitbrain.harness.worlds.clocks import faster  # imported late: few nodes need it
 
         if self._clock is not None or self._ids:
@@ -358,9 +356,9 @@ class _InitProcess:
         if (why := faster.explain_why_unavailable()) is not None:
             raise RequestRejected(why)
         self._clock = self._fast_clock = faster.ClockSpeedUpTracer(speed)
-        self._fast_clock.trace_forked_children()
+        self._fast_clock.enable_tracing_on_fork()
 
-    def _call_with_skew_controller(
+    def _call_clock_controller(
         self, action: Callable[[ClockSkewController | ClockSpeedUpTracer], _Result]
     ) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
@@ -463,10 +461,10 @@ def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
             setsigdef=IGNORED_BY_PYTHON,
         )
     except NotImplementedError:  # conda-forge's Python is built without POSIX_SPAWN_SETSID
-        return spawn_forked(argv, env, fds)
+        return fork_and_exec(argv, env, fds)
 
 
-def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: Any) -> int:
+def fork_and_exec(argv: list[str], env: dict[str, str], fds: list[int], **child: Any) -> int:
     """Start a program with fork and exec, and return its pid.
 
     `fds` are its stdout and stderr. The keyword arguments in `child` are passed to `subprocess.Popen`.
@@ -517,7 +515,7 @@ def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fd
         ):
             Path("/proc/self", name).write_text(content)
 
-    return spawn_forked(argv, {**env, **_make_user_environment(ids)}, fds, preexec_fn=switch_user)
+    return fork_and_exec(argv, {**env, **_make_user_environment(ids)}, fds, preexec_fn=switch_user)
 
 
 def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
@@ -537,7 +535,7 @@ def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str]
         os._exit(0)
     os.waitpid(child, 0)
     groups = os.getgrouplist(user, ids.pw_gid)
-    return spawn_forked(
+    return fork_and_exec(
         argv,
         {**env, **_make_user_environment(ids)},
         fds,

@@ -41,7 +41,7 @@ from splitbrain.harness.worlds.file_calls import (
 )
 
 
-class _Syscall(NamedTuple):
+class _SyscallSignature(NamedTuple):
     name: str
     call: Call
     descriptor: int | None = 0
@@ -51,17 +51,17 @@ class _Syscall(NamedTuple):
 
 
 _SYSCALLS = {
-    1: _Syscall("write", "write"),
-    18: _Syscall("pwrite64", "write"),
-    20: _Syscall("writev", "write"),
-    296: _Syscall("pwritev", "write"),
-    328: _Syscall("pwritev2", "write"),
-    74: _Syscall("fsync", "sync"),
-    75: _Syscall("fdatasync", "sync"),
-    277: _Syscall("sync_file_range", "sync"),
-    82: _Syscall("rename", "rename", None, 1),
-    264: _Syscall("renameat", "rename", 2, 3),
-    316: _Syscall("renameat2", "rename", 2, 3),
+    1: _SyscallSignature("write", "write"),
+    18: _SyscallSignature("pwrite64", "write"),
+    20: _SyscallSignature("writev", "write"),
+    296: _SyscallSignature("pwritev", "write"),
+    328: _SyscallSignature("pwritev2", "write"),
+    74: _SyscallSignature("fsync", "sync"),
+    75: _SyscallSignature("fdatasync", "sync"),
+    277: _SyscallSignature("sync_file_range", "sync"),
+    82: _SyscallSignature("rename", "rename", None, 1),
+    264: _SyscallSignature("renameat", "rename", 2, 3),
+    316: _SyscallSignature("renameat2", "rename", 2, 3),
 }
 """The calls that can be watched, by their number on x86-64."""
 
@@ -103,7 +103,7 @@ def _assemble_filter(calls: Collection[str]) -> bytes:
     notify = seccomp.build_return_rule(seccomp.NOTIFY)
     return seccomp.assemble_filter(
         {
-            number: seccomp.build_argument_above_rule(0, _STDERR, notify)
+            number: seccomp.build_argument_greater_than_rule(0, _STDERR, notify)
             if syscall.call == "write"
             else notify
             for number, syscall in _SYSCALLS.items()
@@ -113,7 +113,7 @@ def _assemble_filter(calls: Collection[str]) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class _HeldCall:
+class _BlockedSyscall:
     listener: int
     notification: int
     since: float
@@ -141,7 +141,7 @@ class SyscallSupervisor:
         self._fault: SyscallFault | None = None
         self._calls_left = 0
         self._armed_at = 0.0
-        self._held: _HeldCall | None = None
+        self._held: _BlockedSyscall | None = None
         self._outcome: dict[str, Any] | None = None
         self._has_killed = False
         self._startup_ends: float | None = None
@@ -238,7 +238,7 @@ class SyscallSupervisor:
                 return
         for fd, events in poll.poll(timeout_ms):
             if fd == self._from_children.fileno():
-                poll.register(self._receive_listener(), select.POLLIN)
+                poll.register(self._receive_seccomp_listener_fd(), select.POLLIN)
             elif events & select.POLLIN:
                 self._handle_next_notification(fd)
             elif events & select.POLLHUP:  # the last process with this filter is gone
@@ -248,7 +248,7 @@ class SyscallSupervisor:
                 poll.unregister(fd)
                 os.close(fd)
 
-    def _receive_listener(self) -> int:
+    def _receive_seccomp_listener_fd(self) -> int:
         _, [(_, _, data)], _, _ = self._from_children.recvmsg(1, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC)
         listener: int = struct.unpack("i", data)[0]
         with suppress(OSError):  # Linux 6.6 can switch between caller and listener on one core
@@ -263,25 +263,27 @@ class SyscallSupervisor:
             return
         notification, thread, number, *arguments = _NOTIFICATION.unpack(received)
         syscall = _SYSCALLS[number]
-        path = self._find_data_file(thread, syscall, arguments)
+        path = self._resolve_syscall_path(thread, syscall, arguments)
         if path is None:
-            _resume_or_fail_call(listener, notification)
+            _send_seccomp_response(listener, notification)
             return
         with self._lock:
-            fault = self._count_call_and_take_due_fault(syscall.call, _classify_file(path))
+            fault = self._count_call_and_match_fault(syscall.call, _classify_file(path))
             if fault is None:
-                _resume_or_fail_call(listener, notification)
+                _send_seccomp_response(listener, notification)
                 return
             now = time.monotonic()
             self._outcome = {"syscall": syscall.name, "path": path, "after": round(now - self._armed_at, 6)}
             if fault.action in ("hold", "hold-kill"):
-                self._held = _HeldCall(listener, notification, now, fault)
+                self._held = _BlockedSyscall(listener, notification, now, fault)
             elif fault.action == "kill":
                 self._kill_node()
             else:
-                _resume_or_fail_call(listener, notification, getattr(errno, fault.action))
+                _send_seccomp_response(listener, notification, getattr(errno, fault.action))
 
-    def _find_data_file(self, thread: int, syscall: _Syscall, arguments: Sequence[int]) -> str | None:
+    def _resolve_syscall_path(
+        self, thread: int, syscall: _SyscallSignature, arguments: Sequence[int]
+    ) -> str | None:
         """Return the path of the file that a system call acts on, relative to the node's data directory.
 
         Return None if the file is outside that directory, or if the arguments do not refer to a file.
@@ -302,7 +304,7 @@ class SyscallSupervisor:
             return None
         return path[len(self._prefix) :].decode(errors="replace") or "."
 
-    def _count_call_and_take_due_fault(self, call: Call, file: str) -> SyscallFault | None:
+    def _count_call_and_match_fault(self, call: Call, file: str) -> SyscallFault | None:
         """Count one system call, and return the armed fault if this call triggers it, or else None.
 
         A triggered fault is disarmed. `file` is the pattern of the file that the call acts on, such as
@@ -329,8 +331,8 @@ class SyscallSupervisor:
         assert self._outcome is not None
         self._outcome["held"] = round(time.monotonic() - held.since, 6)
         if held.fault.action == "hold":
-            _resume_or_fail_call(held.listener, held.notification)
-        elif _is_call_still_held(held):
+            _send_seccomp_response(held.listener, held.notification)
+        elif _is_syscall_still_blocked(held):
             self._kill_node()
 
     def _kill_node(self) -> None:
@@ -340,7 +342,7 @@ class SyscallSupervisor:
             os.kill(-1, signal.SIGKILL)
 
 
-def _resume_or_fail_call(listener: int, notification: int, error: int = 0) -> None:
+def _send_seccomp_response(listener: int, notification: int, error: int = 0) -> None:
     """Respond to a seccomp notification: let its system call proceed if `error` is 0, or else fail it.
 
     `error` is the errno with which the call fails.
@@ -356,7 +358,7 @@ def _resume_or_fail_call(listener: int, notification: int, error: int = 0) -> No
         return
 
 
-def _is_call_still_held(held: _HeldCall) -> bool:
+def _is_syscall_still_blocked(held: _BlockedSyscall) -> bool:
     try:
         fcntl.ioctl(held.listener, _IS_VALID, struct.pack("Q", held.notification))
     except FileNotFoundError:

@@ -32,7 +32,7 @@ _OUTCOMES = {
 }
 
 
-class ClientHost:
+class ClientHostConnection:
     """The harness's connection to a process that runs clients inside the cluster's network.
 
     Use it only on the event loop that created it.
@@ -52,11 +52,11 @@ class ClientHost:
     @classmethod
     async def from_socket(
         cls, sock: socket.socket, log: Path, path: Sequence[str] | None = None
-    ) -> ClientHost:
-        """Create a ClientHost from a socket that is connected to the clients' process.
+    ) -> ClientHostConnection:
+        """Create a ClientHostConnection from a socket that is connected to the clients' process.
 
-        The ClientHost takes ownership of `sock`. `log` is the log file of that process. `path` becomes its
-        `sys.path`, and defaults to the harness's own.
+        The ClientHostConnection takes ownership of `sock`. `log` is the log file of that process. `path`
+        becomes its `sys.path`, and defaults to the harness's own.
         """
         return cls(*await asyncio.open_connection(sock=sock), log, sys.path if path is None else path)
 
@@ -171,7 +171,7 @@ class _ClientProxy:
     protocols work.
     """
 
-    def __init__(self, host: ClientHost, client: int) -> None:
+    def __init__(self, host: ClientHostConnection, client: int) -> None:
         self._host = host
         self._client = client
 

@@ -24,7 +24,7 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
-from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.resources import ResourceLimits
 from splitbrain.harness.worlds.skew import NORMAL_SPEED, ClusterTimeScale
@@ -57,7 +57,7 @@ class RealCluster(ABC):
         self._index = {node: i for i, node in enumerate(self.nodes)}
         self._hosts: dict[str, NodeHandle] = {}
         self._subscribers: list[Callable[[Exit], None]] = []
-        self._client_hosts: dict[str | None, asyncio.Task[ClientHost]] = {}
+        self._client_hosts: dict[str | None, asyncio.Task[ClientHostConnection]] = {}
         """The client host processes, by the node whose links they share. None is for the one outside all
         nodes."""
         self._probe_ports: dict[str, int] = {}
@@ -140,7 +140,7 @@ class RealCluster(ABC):
         async def set_node_speed(node: str, host: NodeHandle) -> None:
             try:
                 # The factor would multiply any difference between the hosts' clocks.
-                own = replace(speed, host_ns=speed.host_ns + await host.measure_host_clock_error_ns())
+                own = replace(speed, host_ns=speed.host_ns + await host.measure_host_clock_offset_ns())
                 await host.request({"op": "speed", "speed": asdict(own)})
             except InjectionError as error:
                 raise SetupError(f"--speed={speed.factor}: {node} cannot run faster: {error}") from error
@@ -306,7 +306,7 @@ class RealCluster(ABC):
         host = await asyncio.shield(self._client_hosts[at])
         return await host.create_client(factory, arguments)
 
-    async def _start_client_host_at_cluster_speed(self, at_node: str | None) -> ClientHost:
+    async def _start_client_host_at_cluster_speed(self, at_node: str | None) -> ClientHostConnection:
         """Start a process in which clients run, and make its clocks run at the cluster's speed.
 
         The clients' heartbeats and lease renewals then keep pace with the nodes. If `at_node` names a node,
@@ -322,7 +322,7 @@ class RealCluster(ABC):
         return host
 
     @abstractmethod
-    async def _start_client_host(self, at_node: str | None) -> ClientHost: ...
+    async def _start_client_host(self, at_node: str | None) -> ClientHostConnection: ...
 
     async def _close_client_hosts(self) -> None:
         for starting in self._client_hosts.values():

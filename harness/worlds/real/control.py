@@ -202,7 +202,7 @@ class NodeHandle:
             return float(process_ns - host_ns) / 1e9
         return float(process_ns - (before_ns + after_ns) // 2) / 1e9
 
-    async def measure_host_clock_error_ns(self) -> int:
+    async def measure_host_clock_offset_ns(self) -> int:
         """Return how many nanoseconds the wall clock of the node's host is ahead of the harness's.
 
         Return 0 if the difference is too small to measure, given the round-trip time of the request.

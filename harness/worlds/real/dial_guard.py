@@ -16,7 +16,7 @@ from typing import Any
 from splitbrain.harness.worlds import SetupError
 
 
-class SocketExemptFromDialGuard(socket.socket):
+class UnrestrictedSocket(socket.socket):
     """A socket that may connect to nodes in spite of `forbid_connections`.
 
     The worlds use it for their own connections into the cluster's network.
@@ -56,7 +56,7 @@ def _install_audit_hook() -> None:
 
 
 def _check_destination(event: str, arguments: tuple[Any, ...]) -> None:
-    if event not in _DIALLING or isinstance(arguments[0], SocketExemptFromDialGuard):
+    if event not in _DIALLING or isinstance(arguments[0], UnrestrictedSocket):
         return
     host = arguments[1][0] if isinstance(arguments[1], tuple) else ""
     if not isinstance(host, str):

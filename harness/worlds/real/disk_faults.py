@@ -32,18 +32,18 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         """The callback of each node's crash point, for the nodes that have one set."""
 
     @property
-    def _has_disks(self) -> bool:
+    def _supports_disk_faults(self) -> bool:
         return self.capabilities >= DISK_CAPABILITIES
 
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
-        if self._has_disks and not self.is_process_running(node):
+        if self._supports_disk_faults and not self.is_process_running(node):
             await self.clear_crash_points(node)
             await self._hosts[node].request({"op": "kill"})  # no process may have a file open
             await self._hosts[node].request({"op": "boot"})
 
     async def power_off(self, node: str) -> None:
-        if not self._has_disks:
+        if not self._supports_disk_faults:
             await super().power_off(node)
         if self.is_process_running(node):
             await self.clear_crash_points(node)
@@ -54,7 +54,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
-        if not self._has_disks or record != "any":
+        if not self._supports_disk_faults or record != "any":
             await super().set_crash_point(node, step, record, sprung)
         if not self.is_process_running(node):
             raise InjectionError(f"{node} is not running")
@@ -81,12 +81,12 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             sprung()
 
     async def has_written_to_disk(self, node: str) -> bool:
-        if not self._has_disks:
+        if not self._supports_disk_faults:
             return await super().has_written_to_disk(node)
         return bool(await self._hosts[node].send_request_for_result({"op": "written"}))
 
     async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
-        if not self._has_disks:
+        if not self._supports_disk_faults:
             await super().set_disk_condition(node, condition)
         await self._hosts[node].request({"op": "disk", "condition": condition})
 
@@ -122,5 +122,5 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         await super().swap_disks_of_nodes(node, other)
 
     async def _unmount_disk(self, node: str) -> None:
-        if self._has_disks:
+        if self._supports_disk_faults:
             await self._hosts[node].request({"op": "settle"})

@@ -51,7 +51,7 @@ def find_package(name: str) -> Package | None:
     return Package(name, None, files)
 
 
-def require_installed(names: Iterable[str]) -> list[Package]:
+def find_required_packages(names: Iterable[str]) -> list[Package]:
     """Look up installed packages by import name, skipping those of the standard library.
 
     Raises SetupError if a package is not installed.

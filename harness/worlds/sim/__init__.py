@@ -22,9 +22,9 @@ from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
-from splitbrain.harness.worlds.sim.departures import EventFault, EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFault, IoFaultInjector
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
-from splitbrain.harness.worlds.sim.output import route_output
+from splitbrain.harness.worlds.sim.output import redirect_output_to_node_logs
 from splitbrain.harness.worlds.sim.watchdog import detect_endless_callbacks
 
 _Result = TypeVar("_Result")
@@ -40,7 +40,7 @@ class Sim(metaclass=KeepsOldNames):
     foreign = False
 
     def __init__(
-        self, departures: Mapping[tuple[str, int], EventFault] | None = None, *, tells: bool = True
+        self, departures: Mapping[tuple[str, int], IoFault] | None = None, *, tells: bool = True
     ) -> None:
         """Create the simulated world.
 
@@ -64,7 +64,11 @@ class Sim(metaclass=KeepsOldNames):
         `main` raises.
         """
         loop = self.loop = SimulatedLoop()
-        with sandbox.isolate_processes(loop), route_output(loop), detect_endless_callbacks(loop):
+        with (
+            sandbox.isolate_processes(loop),
+            redirect_output_to_node_logs(loop),
+            detect_endless_callbacks(loop),
+        ):
             return loop.run(main)
 
     async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> SimCluster:
@@ -73,6 +77,6 @@ class Sim(metaclass=KeepsOldNames):
         if self.loop is None:
             raise SetupError("a sim cluster lives on the sim world's own event loop: use `Sim.run`")
         self.cluster = SimCluster(
-            self.loop, nodes, directory, seed, EventFaultDecider(seed, self._departures), self._tells
+            self.loop, nodes, directory, seed, IoFaultInjector(seed, self._departures), self._tells
         )
         return self.cluster

@@ -43,7 +43,7 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import Clock
-from splitbrain.harness.worlds.sim.departures import EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.disk import Disk
 from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.ledger import WriteReporter, WriteTracker
@@ -103,7 +103,7 @@ class SimCluster(metaclass=KeepsOldNames):
         nodes: Sequence[str],
         directory: Path,
         seed: int,
-        departures: EventFaultDecider,
+        departures: IoFaultInjector,
         tells: bool,
     ) -> None:
         """Create the simulated nodes.
@@ -432,10 +432,10 @@ class SimCluster(metaclass=KeepsOldNames):
             # The process reacts to the sync within this callback, so the next one runs after its sends.
             with self._loop.run_as_harness():
                 make_harness_context().run(
-                    self._loop.call_soon, self._trigger_crash_points_after_send, at, reached
+                    self._loop.call_soon, self._trigger_post_send_crash_points, at, reached
                 )
 
-    def _trigger_crash_points_after_send(self, node_state: _Node, reached: Sequence[_CrashPoint]) -> None:
+    def _trigger_post_send_crash_points(self, node_state: _Node, reached: Sequence[_CrashPoint]) -> None:
         self._trigger_crash_points(
             node_state, [trap for trap in reached if trap[0] == "sent" and trap in node_state.traps]
         )

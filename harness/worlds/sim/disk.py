@@ -32,7 +32,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from splitbrain.harness.worlds import ORDINARY, CrashStep, DiskCondition, Shape
-from splitbrain.harness.worlds.sim.departures import EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
 from splitbrain.harness.worlds.sim.randomness import RandomStream
@@ -100,7 +100,7 @@ class Disk:
     """One node's simulated disk, which outlives the node's processes. A process accesses it through
     `make_process_view`."""
 
-    def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: EventFaultDecider) -> None:
+    def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: IoFaultInjector) -> None:
         self.condition: DiskCondition = "ordinary"
         self.on_step: Callable[[CrashStep, str, bytes], None] | None = None
         """A callback for each step of a sync or replace, with the file's name and the bytes being
@@ -151,13 +151,13 @@ class Disk:
         file = self._files[name]
         upto = file.synced + len(file.changes)
         written = list(file.changes)
-        self._report_write_step("written", name, written)
+        self._notify_write_progress("written", name, written)
         await self._await_sync_latency()
         if self.condition == "failing":
             self._lose_writes_of_failed_sync(file, upto - file.synced)
             raise _make_os_error(errno.EIO, name)
         file.make_durable(upto)
-        self._report_write_step("synced", name, written)
+        self._notify_write_progress("synced", name, written)
 
     async def replace(self, name: str, data: bytes) -> None:
         self._check_writable(name)
@@ -165,7 +165,7 @@ class Disk:
             raise _make_os_error(errno.ENOSPC, _check_file_name(name))
         change = _FileChange("replace", bytes(data))
         self._replacing[_check_file_name(name)] = change
-        self._report_write_step("written", name, [change])
+        self._notify_write_progress("written", name, [change])
         await self._await_sync_latency()
         del self._replacing[name]
         if self.condition == "failing":
@@ -175,7 +175,7 @@ class Disk:
         file = self._files.setdefault(name, _File())
         file.apply(change)
         file.make_durable(file.synced + len(file.changes))
-        self._report_write_step("synced", name, [change])
+        self._notify_write_progress("synced", name, [change])
 
     def _check_writable(self, name: str) -> None:
         if self.condition == "read-only":
@@ -187,7 +187,7 @@ class Disk:
             raise _make_os_error(errno.ENOENT, name)
         return file.content
 
-    def _report_write_step(self, step: CrashStep, name: str, changes: list[_FileChange]) -> None:
+    def _notify_write_progress(self, step: CrashStep, name: str, changes: list[_FileChange]) -> None:
         if self.on_step is not None:
             self.on_step(step, name, b"".join(change.data for change in changes))
 
@@ -238,7 +238,7 @@ class Disk:
             self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
         for name, file in list(self._files.items()):
-            left = self._draw_contents_after_power_cut(file)
+            left = self._simulate_power_cut_on_file(file)
             if left is None:
                 del self._files[name]
             else:
@@ -278,7 +278,7 @@ class Disk:
         file.rebuild_content()
         return source_at, target_at
 
-    def _draw_contents_after_power_cut(self, file: _File) -> bytearray | None:
+    def _simulate_power_cut_on_file(self, file: _File) -> bytearray | None:
         """Return the file's contents after a power cut, or None if the file no longer exists.
 
         A random number of its unsynced changes survive, oldest first. The next one may be torn if it is an
@@ -292,10 +292,10 @@ class Disk:
             change = file.changes[survivors]
             if change.kind == "append" and self._draw_integer_below(2):
                 left = bytearray() if left is None else left
-                left += self._draw_torn_write(change.data, len(left))
+                left += self._simulate_torn_write(change.data, len(left))
         return left
 
-    def _draw_torn_write(self, data: bytes, offset: int) -> bytes:
+    def _simulate_torn_write(self, data: bytes, offset: int) -> bytes:
         if self._draw_integer_below(2):
             return data[: self._draw_integer_below(len(data) + 1)]
         return self._zero_sectors(data, offset)

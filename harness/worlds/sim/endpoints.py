@@ -27,7 +27,7 @@ _IGNORED_OPTIONS = frozenset(
 class NetworkingEventLoopBase(asyncio.BaseEventLoop):
     """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
-    def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
+    def report_unsimulated_call(self, call: str, use: str) -> NotSimulated:
         """Return a NotSimulated error for `call`, an API that is unavailable in a simulation.
 
         The message recommends the alternative `use`.
@@ -95,10 +95,10 @@ class NetworkingEventLoopBase(asyncio.BaseEventLoop):
         """
         process = get_current_process()
         if process is None or process.network is None:
-            raise self.refuse_unsimulated_call(call, "Cluster.connect, from outside of the processes")
+            raise self.report_unsimulated_call(call, "Cluster.connect, from outside of the processes")
         for name, value in options.items():
             if value and name not in _IGNORED_OPTIONS:
-                raise self.refuse_unsimulated_call(f"{call}({name}=...)", "plain streams and datagrams")
+                raise self.report_unsimulated_call(f"{call}({name}=...)", "plain streams and datagrams")
         return process.network
 
 
@@ -122,16 +122,16 @@ _REFUSED = {
 """The loop methods that are not simulated, keyed by the alternative that the error suggests."""
 
 
-def _make_refusing_method(name: str, use: str) -> Callable[..., NoReturn]:
+def _make_unsupported_method_stub(name: str, use: str) -> Callable[..., NoReturn]:
     def raise_not_simulated(self: NetworkingEventLoopBase, *args: Any, **kwargs: Any) -> NoReturn:
-        raise self.refuse_unsimulated_call(f"loop.{name}", use)
+        raise self.report_unsimulated_call(f"loop.{name}", use)
 
     return raise_not_simulated
 
 
 for _use, _names in _REFUSED.items():
     for _name in _names:
-        setattr(NetworkingEventLoopBase, _name, _make_refusing_method(_name, _use))
+        setattr(NetworkingEventLoopBase, _name, _make_unsupported_method_stub(_name, _use))
 
 
 class Server(asyncio.AbstractServer):

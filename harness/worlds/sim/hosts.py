@@ -85,9 +85,9 @@ class OneWayLink:
         self.shape = shape
         self.latency_ns = self.ordinary_latency_ns + round(shape.latency_ms * MILLISECOND)
 
-    def is_open(self) -> bool:
+    def can_deliver(self) -> bool:
         """Return whether packets can arrive: the target is powered on, and the link is not cut."""
         return self.target.up and not self.cut
 
-    def is_open_both_ways(self) -> bool:
+    def can_deliver_both_ways(self) -> bool:
         return self.target.up and not self.cut and not self.back.cut

@@ -82,11 +82,11 @@ class WriteTracker:
             tracked_write.attempts.append(attempt)
             attempt.on_fail.append(partial(self._check_failed_writes_had_no_effect, tracked_write))
 
-    def record_system_write_request(self, write: Hashable) -> None:
+    def record_internal_write_request(self, write: Hashable) -> None:
         """Record a write request that originates in the system under test, and not in a client operation."""
         self._accounts[write].requests += 1
 
-    def record_effect(self, write: Hashable, effect: Hashable, description: str) -> None:
+    def record_applied_write(self, write: Hashable, effect: Hashable, description: str) -> None:
         """Record that a node applied `write`.
 
         `effect` identifies this application of the write. All replicas that apply the same request must pass

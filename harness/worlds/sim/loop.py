@@ -202,13 +202,13 @@ class SimulatedLoop(NetworkingEventLoopBase):
             self._failure = error
             self._stopping = True
 
-    def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
+    def report_unsimulated_call(self, call: str, use: str) -> NotSimulated:
         """Return a NotSimulated error for `call`, an API that is unavailable in a simulation.
 
         The message recommends the alternative `use`. If a simulated process made the call, this also makes
         the simulation fail with that error.
         """
-        where = find_caller(sys._getframe(1))
+        where = find_caller_location(sys._getframe(1))
         if self.running is None:
             return NotSimulated(f"{call} at {where}: in a simulation, use {use}")
         error = NotSimulated(f"{self.running.name} calls {call} at {where}: a simulated process uses {use}")
@@ -376,7 +376,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
 
     def stop(self) -> None:
         if self.running is not None:
-            raise self.refuse_unsimulated_call("loop.stop", "a return from its `main`, or os._exit")
+            raise self.report_unsimulated_call("loop.stop", "a return from its `main`, or os._exit")
         super().stop()
 
     # --- Time
@@ -601,7 +601,7 @@ class SimulatedLoop(NetworkingEventLoopBase):
         """Do nothing: the loop never blocks, so it needs no wake-up."""
 
 
-def find_caller(frame: FrameType | None) -> str:
+def find_caller_location(frame: FrameType | None) -> str:
     """Return the location, as "file:line", of the nearest stack frame outside the simulator's package.
 
     The search starts at `frame`. A frame in the standard library is used only if there is no other.

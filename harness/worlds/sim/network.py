@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
-from splitbrain.harness.worlds.sim.departures import EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.endpoints import make_no_route_error, make_unknown_host_error
 from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, OneWayLink
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
@@ -58,7 +58,7 @@ lost."""
 class Network:
     """The simulated network: all hosts, the links between them, and the faults on those links."""
 
-    def __init__(self, loop: SimulatedLoop, seed: int, departures: EventFaultDecider) -> None:
+    def __init__(self, loop: SimulatedLoop, seed: int, departures: IoFaultInjector) -> None:
         self.loop = loop
         self.departures = departures
         self.hosts: dict[str, Host] = {}
@@ -134,7 +134,7 @@ class Network:
         sequence numbers, and extra datagrams would shift those numbers.
         """
         wire = self.hosts[link[0]].wires.get(self.hosts[link[1]])
-        passes = link not in self._cut if wire is None else wire.is_open()
+        passes = link not in self._cut if wire is None else wire.can_deliver()
         shape = self._shapes.get(link, ORDINARY) if wire is None else wire.shape
         return int(count * (1 - shape.lost)) if passes else 0
 
@@ -196,9 +196,9 @@ class Network:
         began_ns = self.loop.now_ns
         for try_ns in CONNECT_TRIES_NS:
             await self._sleep_until(began_ns + try_ns)
-            if wire.is_open_both_ways():
+            if wire.can_deliver_both_ways():
                 await self._sleep_until(self.loop.now_ns + wire.latency_ns)
-                if wire.is_open_both_ways():
+                if wire.can_deliver_both_ways():
                     return await self._finish_handshake(wire, factory, address)
         await self._sleep_until(began_ns + CONNECT_NS_MAX)
         raise TimeoutError(errno.ETIMEDOUT, _format_error("connect to", address, errno.ETIMEDOUT))
@@ -221,7 +221,7 @@ class Network:
         listener.accept(theirs)
         try:
             await self._sleep_until(self.loop.now_ns + wire.back.latency_ns)
-            if ours.is_lost():  # reset during the handshake
+            if ours.is_closed():  # reset during the handshake
                 raise ConnectionResetError(
                     errno.ECONNRESET, _format_error("connect to", address, errno.ECONNRESET)
                 )
@@ -328,7 +328,7 @@ class Listener:
         self._network.loop.call_soon(self._start_protocol, end, context=end.context)
 
     def _start_protocol(self, end: ConnectionEnd) -> None:
-        if not end.is_lost():
+        if not end.is_closed():
             end.attach_protocol(self._factory())
 
 
@@ -384,7 +384,7 @@ class DatagramSocket(asyncio.DatagramTransport):
 
     def _handle_arrival(self, wire: OneWayLink, address: Address, data: bytes) -> None:
         socket = wire.target.find_socket(*address)
-        if socket is not None and wire.is_open():
+        if socket is not None and wire.can_deliver():
             local = address[0] if wire.source is wire.target else wire.source.address
             socket.enqueue(data, (local, self.address[1]))
 

@@ -18,11 +18,11 @@ from splitbrain.harness.worlds.sim.process import Process, make_harness_context
 
 
 @contextmanager
-def route_output(loop: SimulatedLoop) -> Iterator[None]:
+def redirect_output_to_node_logs(loop: SimulatedLoop) -> Iterator[None]:
     """Redirect the processes' stdout, stderr and logging during the block. The harness's output is
     unaffected."""
     stdout, stderr = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = _RoutedStream(loop, stdout), _RoutedStream(loop, stderr)
+    sys.stdout, sys.stderr = _PerProcessOutputStream(loop, stdout), _PerProcessOutputStream(loop, stderr)
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
     router, outside = _NodeLogHandler(loop), _HarnessOnlyLogFilter(loop)
@@ -81,7 +81,7 @@ class LogWriter(io.TextIOBase):
         return len(text)
 
 
-class _RoutedStream:
+class _PerProcessOutputStream:
     """A replacement for stdout or stderr that diverts the output of a running process to its log."""
 
     def __init__(self, loop: SimulatedLoop, real: TextIO) -> None:

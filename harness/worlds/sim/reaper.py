@@ -28,7 +28,7 @@ def discard_coroutines(coroutines: Iterable[Any]) -> None:
             coroutine.close()  # it never started, so no code runs
         else:
             suspended.append(coroutine)
-    with _ignore_unraisable(), _lower_recursion_limit():
+    with _suppress_unraisable_exceptions(), _lower_recursion_limit():
         for coroutine in suspended:
             try:
                 _close_at_recursion_limit(coroutine)
@@ -66,7 +66,7 @@ def _lower_recursion_limit() -> Iterator[None]:
 
 
 @contextmanager
-def _ignore_unraisable() -> Iterator[None]:
+def _suppress_unraisable_exceptions() -> Iterator[None]:
     """Suppress Python's "Exception ignored in" messages during the block.
 
     Replacing `sys.unraisablehook` is not enough, because the replacement cannot be called while the stack is

@@ -195,7 +195,7 @@ def _get_calling_process() -> Process | None:
     return None if process is None or _is_called_by_python_internals() else process
 
 
-def _find_random_generator() -> random.Random | None:
+def _get_callers_random_generator() -> random.Random | None:
     """Return the random number generator for the calling code, or None if it should get real randomness.
 
     A simulated process normally gets its own generator. During an import, it gets a generator that is seeded
@@ -217,7 +217,7 @@ def _find_random_generator() -> random.Random | None:
 
 def _make_not_simulated_error(call: str, use: str) -> BaseException:
     assert _sandboxed_loop is not None
-    return _sandboxed_loop.refuse_unsimulated_call(call, use)
+    return _sandboxed_loop.report_unsimulated_call(call, use)
 
 
 def _list_monkeypatches() -> Iterator[tuple[Any, str, Any]]:
@@ -225,7 +225,7 @@ def _list_monkeypatches() -> Iterator[tuple[Any, str, Any]]:
     for use, (holder, names) in REFUSED.items():
         for name in names:
             if hasattr(holder, name):
-                yield holder, name, _make_refusing_wrapper(holder, name, use)
+                yield holder, name, _make_forbidden_call_guard(holder, name, use)
     for name in CLOCKS:
         yield time, name, _make_time_function(name, 1e9)
         yield time, f"{name}_ns", _make_time_function(f"{name}_ns", 1)
@@ -233,27 +233,27 @@ def _list_monkeypatches() -> Iterator[tuple[Any, str, Any]]:
         yield time, name, _make_time_conversion_wrapper(name, arguments_max)
     for name in RANDOM_FUNCTIONS:
         if hasattr(random, name):
-            yield random, name, _make_seeded_wrapper(random, name, partial(_call_random_method, name))
+            yield random, name, _make_seeded_random_function(random, name, partial(_call_random_method, name))
     yield random.Random, "seed", _make_seed_method(random.Random.seed)
     for holder, name in ((os, "urandom"), (os, "getrandom"), (random, "_urandom")):
         if hasattr(holder, name):
-            yield holder, name, _make_seeded_wrapper(holder, name, _draw_random_bytes)
-    yield os, "getpid", _make_simulating_wrapper(os, "getpid", lambda process: process.number)
-    yield os, "getppid", _make_simulating_wrapper(os, "getppid", lambda process: 1)
-    yield socket, "gethostname", _make_simulating_wrapper(socket, "gethostname", lambda process: process.name)
+            yield holder, name, _make_seeded_random_function(holder, name, _draw_random_bytes)
+    yield os, "getpid", _make_simulated_function(os, "getpid", lambda process: process.number)
+    yield os, "getppid", _make_simulated_function(os, "getppid", lambda process: 1)
+    yield socket, "gethostname", _make_simulated_function(socket, "gethostname", lambda process: process.name)
     yield (
         asyncio,
         "all_tasks",
-        _make_simulating_wrapper(asyncio, "all_tasks", partial(_list_process_tasks, asyncio.all_tasks)),
+        _make_simulated_function(asyncio, "all_tasks", partial(_list_process_tasks, asyncio.all_tasks)),
     )
-    yield os, "_exit", _make_simulating_wrapper(os, "_exit", _simulate_exit)
-    yield os, "abort", _make_simulating_wrapper(os, "abort", _simulate_abort)
-    yield asyncio, "run", _make_simulating_wrapper(asyncio, "run", _intercept_asyncio_run)
+    yield os, "_exit", _make_simulated_function(os, "_exit", _simulate_exit)
+    yield os, "abort", _make_simulated_function(os, "abort", _simulate_abort)
+    yield asyncio, "run", _make_simulated_function(asyncio, "run", _intercept_asyncio_run)
     yield os, "environ", _PerProcessEnviron(os.environ)
     yield sys, "argv", _PerProcessArgv(sys.argv)
 
 
-def _make_refusing_wrapper(holder: Any, name: str, use: str) -> Callable[..., Any]:
+def _make_forbidden_call_guard(holder: Any, name: str, use: str) -> Callable[..., Any]:
     real = getattr(holder, name)
     shown = f"{getattr(holder, '__qualname__', holder.__name__)}.{name}"
 
@@ -266,7 +266,7 @@ def _make_refusing_wrapper(holder: Any, name: str, use: str) -> Callable[..., An
     return refuse_or_call_real
 
 
-def _make_simulating_wrapper(holder: Any, name: str, simulate: Callable[..., Any]) -> Callable[..., Any]:
+def _make_simulated_function(holder: Any, name: str, simulate: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
     def simulate_or_call_real(*args: Any, **kwargs: Any) -> Any:
@@ -276,11 +276,11 @@ def _make_simulating_wrapper(holder: Any, name: str, simulate: Callable[..., Any
     return simulate_or_call_real
 
 
-def _make_seeded_wrapper(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
+def _make_seeded_random_function(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
     def call_seeded_or_real(*args: Any, **kwargs: Any) -> Any:
-        generator = _find_random_generator()
+        generator = _get_callers_random_generator()
         return real(*args, **kwargs) if generator is None else draw(generator, *args, **kwargs)
 
     return call_seeded_or_real
@@ -333,7 +333,7 @@ def _make_seed_method(real: Callable[..., None]) -> Callable[..., None]:
     """Wrap `Random.seed`, so that an unseeded `random.Random()` is seeded from the process's generator."""
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
-        if a is None and (generator := _find_random_generator()) is not None:
+        if a is None and (generator := _get_callers_random_generator()) is not None:
             a = generator.getrandbits(64)
         real(self, a, version)
 
@@ -372,18 +372,18 @@ class _PerProcessArgv(Sequence[str]):
     def __init__(self, real: list[str]) -> None:
         self._real = real
 
-    def _get_current_value(self) -> list[str]:
+    def _get_current_argv(self) -> list[str]:
         process = _get_running_process()
         return self._real if process is None else process.argv
 
     def __getitem__(self, index: Any) -> Any:
-        return self._get_current_value()[index]
+        return self._get_current_argv()[index]
 
     def __len__(self) -> int:
-        return len(self._get_current_value())
+        return len(self._get_current_argv())
 
     def __repr__(self) -> str:
-        return repr(self._get_current_value())
+        return repr(self._get_current_argv())
 
 
 class _PerProcessEnviron(MutableMapping[str, str]):
@@ -392,34 +392,38 @@ class _PerProcessEnviron(MutableMapping[str, str]):
     def __init__(self, real: MutableMapping[str, str]) -> None:
         self._real = real
 
-    def _get_current_value(self) -> MutableMapping[str, str]:
+    def _get_current_environ(self) -> MutableMapping[str, str]:
         process = _get_running_process()
         return self._real if process is None else process.environ
 
     def __getitem__(self, name: str) -> str:
-        return self._get_current_value()[name]
+        return self._get_current_environ()[name]
 
     def __setitem__(self, name: str, value: str) -> None:
-        self._get_current_value()[name] = value
+        self._get_current_environ()[name] = value
 
     def __delitem__(self, name: str) -> None:
-        del self._get_current_value()[name]
+        del self._get_current_environ()[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._get_current_value())
+        return iter(self._get_current_environ())
 
     def __len__(self) -> int:
-        return len(self._get_current_value())
+        return len(self._get_current_environ())
 
     def copy(self) -> dict[str, str]:
-        return dict(self._get_current_value())
+        return dict(self._get_current_environ())
 
     # As with `os.environ`, `|` returns a dict.
     def __or__(self, other: Any) -> Any:
-        return dict(self._get_current_value()) | dict(other) if isinstance(other, Mapping) else NotImplemented
+        return (
+            dict(self._get_current_environ()) | dict(other) if isinstance(other, Mapping) else NotImplemented
+        )
 
     def __ror__(self, other: Any) -> Any:
-        return dict(other) | dict(self._get_current_value()) if isinstance(other, Mapping) else NotImplemented
+        return (
+            dict(other) | dict(self._get_current_environ()) if isinstance(other, Mapping) else NotImplemented
+        )
 
     def __ior__(self, other: Any) -> _PerProcessEnviron:
         self.update(other)

@@ -136,13 +136,13 @@ class ConnectionEnd(asyncio.Transport):
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         if isinstance(protocol, asyncio.BufferedProtocol):
-            raise self._loop.refuse_unsimulated_call("a stream with a BufferedProtocol", "Protocol")
+            raise self._loop.report_unsimulated_call("a stream with a BufferedProtocol", "Protocol")
         self._protocol = cast(asyncio.Protocol, protocol)
 
     def is_closing(self) -> bool:
         return self._closing
 
-    def is_lost(self) -> bool:
+    def is_closed(self) -> bool:
         """Return whether the connection was closed or broken, so that the process can no longer use it."""
         return self._closed
 
@@ -178,7 +178,7 @@ class ConnectionEnd(asyncio.Transport):
         if not self._closed and self._is_process_alive():
             self._closing = True
             self._notify_connection_lost(None)
-            self._discard_data_beyond_send_buffer()
+            self._discard_write_buffer()
             self._send_fin_or_reset()
 
     def get_write_buffer_size(self) -> int:
@@ -243,7 +243,7 @@ class ConnectionEnd(asyncio.Transport):
         If the link is cut or the other host is off, start the retransmission timer instead.
         """
         while self._arrived < sequence_number and self._flight and not self._stuck:
-            if self.wire.is_open():
+            if self.wire.can_deliver():
                 self._deliver_next_segment_to_peer()
             else:
                 self._stuck = True
@@ -283,7 +283,7 @@ class ConnectionEnd(asyncio.Transport):
         if not self._stuck or self._gone:
             return
         loop = self._loop
-        if self.wire.is_open_both_ways():
+        if self.wire.can_deliver_both_ways():
             self._stuck = False
             while self._flight:
                 self._deliver_next_segment_to_peer()
@@ -291,7 +291,7 @@ class ConnectionEnd(asyncio.Transport):
             self._fail_connection(make_connection_error(errno.ETIMEDOUT))
         else:
             # Only the first segment is retransmitted. It may arrive even though its acknowledgement cannot.
-            if self._flight and self._unacknowledged_since_ns is None and self.wire.is_open():
+            if self._flight and self._unacknowledged_since_ns is None and self.wire.can_deliver():
                 self._deliver_next_segment_to_peer()
             self._retransmit_ns *= 2
             again_ns = min(loop.now_ns + self._retransmit_ns, self._stuck_since_ns + UNACKNOWLEDGED_NS_MAX)
@@ -347,7 +347,7 @@ class ConnectionEnd(asyncio.Transport):
             return
         if loop.now_ns < self._heard_ns + IDLE_NS_MAX:
             loop.call_at_ns(self._heard_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
-        elif not self.wire.is_open_both_ways():
+        elif not self.wire.can_deliver_both_ways():
             loop.call_at_ns(
                 loop.now_ns + IDLE_NS_MAX, self._handle_keep_alive_timeout, self._heard_ns, context=_KERNEL
             )
@@ -414,14 +414,14 @@ class ConnectionEnd(asyncio.Transport):
     def close_after_process_death(self) -> None:
         """Close the connection after its process has died, discarding data that the kernel has not
         accepted."""
-        self._discard_data_beyond_send_buffer()
+        self._discard_write_buffer()
         if self._closed:
             self._send_fin()  # unless a FIN is already in flight
         else:
             self._closing = self._closed = True
             self._send_fin_or_reset()
 
-    def _discard_data_beyond_send_buffer(self) -> None:
+    def _discard_write_buffer(self) -> None:
         """Discard the written data that does not fit in the kernel's send buffer."""
         while excess := self.get_write_buffer_size():
             kind, data = self._flight.pop()
@@ -439,7 +439,7 @@ class ConnectionEnd(asyncio.Transport):
         Segments that are already in flight can still arrive, but lost ones are not retransmitted.
         """
         self._closing = self._closed = True
-        self._discard_data_beyond_send_buffer()
+        self._discard_write_buffer()
         flight = self._flight
         self._remove_from_host()
         if not self._stuck:
@@ -455,7 +455,7 @@ class ConnectionEnd(asyncio.Transport):
             self._loop.call_at_ns(arrival_ns, self._deliver_reset, context=_KERNEL)
 
     def _deliver_reset(self) -> None:
-        if self.wire.is_open():
+        if self.wire.can_deliver():
             self.peer._fail_connection(make_connection_error(errno.ECONNRESET))
         else:
             self.peer.start_keep_alive()

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from types import FrameType
 
 from splitbrain.harness.worlds import WorldError
-from splitbrain.harness.worlds.sim.loop import SimulatedLoop, find_caller
+from splitbrain.harness.worlds.sim.loop import SimulatedLoop, find_caller_location
 from splitbrain.harness.worlds.sim.process import ProcessExited
 
 ENDLESS_SECONDS = 30.0
@@ -54,7 +54,7 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
             loop.fail(
                 EndlessCallback(
                     f"{process.name} has computed for {ENDLESS_SECONDS:g} s without returning from a "
-                    f"callback at {loop.time():.9f} s: it is at {find_caller(frame)}"
+                    f"callback at {loop.time():.9f} s: it is at {find_caller_location(frame)}"
                 )
             )
             loop.kill(process)  # so that the loop ignores the exception below

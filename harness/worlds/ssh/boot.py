@@ -52,7 +52,7 @@ def main() -> None:
     signal.alarm(_SILENT_SECONDS)
     order = json.loads(control.readline())
     try:
-        receive_missing_directories(control, order["folders"])
+        receive_uncached_directories(control, order["folders"])
     except OSError as error:
         sys.exit(f"{error.filename or CACHE} cannot be written: {error.strerror}")
     signal.alarm(0)
@@ -67,7 +67,7 @@ def send_json(message: object) -> None:
         data = data[os.write(1, data) :]
 
 
-def receive_missing_directories(control: io.FileIO, directories: "list[str]") -> None:
+def receive_uncached_directories(control: io.FileIO, directories: "list[str]") -> None:
     os.makedirs(CACHE, exist_ok=True)
     missing = [name for name in directories if not os.path.exists(os.path.join(CACHE, name))]
     send_json(missing)
@@ -83,7 +83,7 @@ def receive_missing_directories(control: io.FileIO, directories: "list[str]") ->
             left -= len(piece)
         unpack_into_cache(name, b"".join(pieces))
     for name in directories:
-        os.utime(os.path.join(CACHE, name))  # mark it as recently used, for `remove_unused_directories`
+        os.utime(os.path.join(CACHE, name))  # mark it as recently used, for `evict_stale_cache_directories`
 
 
 def unpack_into_cache(name: str, data: bytes) -> None:
@@ -105,7 +105,7 @@ def unpack_into_cache(name: str, data: bytes) -> None:
             raise
 
 
-def remove_unused_directories() -> None:
+def evict_stale_cache_directories() -> None:
     """Remove the cache directories that were not used for 30 days. Call this only while no run is in
     progress."""
     for name in os.listdir(CACHE):

@@ -74,7 +74,7 @@ def main(control: io.FileIO, arguments: None) -> None:
     watchdog.arrange_exit_when_watchdog_exits()
     for work in (relay_from_harness, relay_to_harness):
         threading.Thread(target=work, daemon=True).start()
-    sys.meta_path.append(_RemoteFinder(send_import_request_to_harness))
+    sys.meta_path.append(_RemoteModuleFinder(send_import_request_to_harness))
     client_host = importlib.import_module("splitbrain.harness.worlds.node.client_host")
     sys.argv[1:] = [str(theirs.detach())]
     client_host.main()
@@ -87,7 +87,7 @@ def _read_exactly(stream: IO[bytes], count: int) -> bytes:
     return data
 
 
-class _RemoteFinder:
+class _RemoteModuleFinder:
     """A `sys.meta_path` finder that fetches missing packages from the harness."""
 
     def __init__(self, send_request: Any) -> None:

@@ -37,7 +37,7 @@ from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import client_proxy, packages
-from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.real.disk_faults import (
@@ -146,11 +146,13 @@ class Ssh(metaclass=KeepsOldNames):
                 "the ssh world needs hosts: --hosts=web1,web2,web3, or a file with them, such as "
                 "`vagrant ssh-config` prints"
             )
-        return hosts.load(reported)
+        return hosts.load_hosts_with_notes(reported)
 
     def clean(self) -> Iterator[str]:
         reported = self.options["hosts"]
-        yield from leftovers.remove_leftovers(None if reported is None else hosts.read(reported), self.tell)
+        yield from leftovers.remove_leftovers(
+            None if reported is None else hosts.load_hosts(reported), self.tell
+        )
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
         return fast_loop.run(main)
@@ -165,7 +167,7 @@ class Ssh(metaclass=KeepsOldNames):
             self.tell(line)
         remotes = {node: SshConnection(node, host) for node, host in zip(nodes, there, strict=False)}
         disks = bool(self.needed & DISK_CAPABILITIES)
-        wanted = await run_on_thread(packages.require_installed, self.packages)
+        wanted = await run_on_thread(packages.find_required_packages, self.packages)
         cluster = SshCluster(
             remotes,
             directory,
@@ -248,12 +250,12 @@ class _HostInfo:
     """The Python packages that the system needs on the host."""
 
     @cached_property
-    def agent_directories(self) -> Sequence[upload.DirectoryToUpload]:
+    def python_package_bundles(self) -> Sequence[upload.DirectoryToUpload]:
         """The directories to upload before Python programs can run on this host.
 
         They hold splitbrain's reference system, and the packages that the system under test needs.
         """
-        return upload.bundle_agent_for_upload(), upload.bundle_libraries_for_upload(self.wanted, self.kind)
+        return upload.bundle_reference_system(), upload.bundle_libraries_for_upload(self.wanted, self.kind)
 
 
 class SshCluster(DiskFaultCluster):
@@ -470,7 +472,7 @@ class SshCluster(DiskFaultCluster):
 
     # --- Addresses and files
 
-    def _list_unique_addresses(self, node: str) -> set[str]:
+    def _list_unshared_addresses(self, node: str) -> set[str]:
         """Return the node's IP addresses that no other node has.
 
         An address that several hosts have belongs to a network within each host, such as Docker's bridge.
@@ -488,7 +490,7 @@ class SshCluster(DiskFaultCluster):
         remote, dialled = self._remotes[node], self._machines[node].dialled
         if remote.host.address is not None:
             return remote.host.address
-        own = sorted(one for one in self._list_unique_addresses(node) if ":" not in one)
+        own = sorted(one for one in self._list_unshared_addresses(node) if ":" not in one)
         if dialled in own:
             return dialled
         if len(own) != 1:
@@ -503,7 +505,7 @@ class SshCluster(DiskFaultCluster):
 
         This includes the configured address, which in a cloud may not be on any of the host's interfaces.
         """
-        return self._list_unique_addresses(node) | {self.address(node)}
+        return self._list_unshared_addresses(node) | {self.address(node)}
 
     def address(self, node: str) -> str:
         return self._addresses[node]
@@ -532,27 +534,27 @@ class SshCluster(DiskFaultCluster):
         return f"{shlex.join(self._remotes[node].host.build_ssh_command('-t'))} sh"
 
     def get_python_command(self, node: str) -> Sequence[str]:
-        path = "PYTHONPATH=" + ":".join(folder.path for folder in self._machines[node].agent_directories)
+        path = "PYTHONPATH=" + ":".join(folder.path for folder in self._machines[node].python_package_bundles)
         return ["env", path, self._remotes[node].host.python]
 
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        await self._upload_agent_if_needed(node, argv)
+        await self._ensure_python_packages_uploaded(node, argv)
         await self._boot_node(node)
         await self._start_process(node, argv, {**self._get_host_environment(node), **env}, user)
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> CommandResult:
-        await self._upload_agent_if_needed(node, argv)
+        await self._ensure_python_packages_uploaded(node, argv)
         return await self._hosts[node].run(argv, self._get_host_environment(node), timeout, user)
 
     def _get_host_environment(self, node: str) -> Mapping[str, str]:
         found: Mapping[str, str] = self._machines[node].greeting["environment"]
         return found
 
-    async def _upload_agent_if_needed(self, node: str, argv: Sequence[str]) -> None:
+    async def _ensure_python_packages_uploaded(self, node: str, argv: Sequence[str]) -> None:
         """Upload the Python packages that the node needs, if the command `argv` is a Python program.
 
         They are splitbrain's reference system and the packages that the system under test requires. They are
@@ -562,15 +564,15 @@ class SshCluster(DiskFaultCluster):
             return
         uploading = self._agents.get(node)
         if uploading is None or (uploading.done() and (uploading.cancelled() or uploading.exception())):
-            call = run_on_thread(self._upload_agent, node, threads=self._remotes[node].threads)
+            call = run_on_thread(self._upload_python_packages, node, threads=self._remotes[node].threads)
             uploading = self._agents[node] = asyncio.create_task(call)
         await asyncio.shield(uploading)
 
-    def _upload_agent(self, node: str) -> None:
+    def _upload_python_packages(self, node: str) -> None:
         # Use a separate connection, so that a slow upload does not delay the heartbeats.
         remote, order = (
             SshConnection(node, self._remotes[node].host),
-            LaunchPlan(self._machines[node].agent_directories),
+            LaunchPlan(self._machines[node].python_package_bundles),
         )
         try:
             program.retry_on_connection_loss(
@@ -602,7 +604,7 @@ class SshCluster(DiskFaultCluster):
             raise InjectionError(f"{self._remotes[node]}: {self._lines[node].why or error}") from error
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        if lacking := self._describe_hosts_without_shaping():
+        if lacking := self._explain_missing_traffic_shaping():
             raise InjectionError(f"these hosts cannot shape links: {'; '.join(lacking)}")
         to_numbered_links(links, self._index)  # raises for an unknown link
 
@@ -629,7 +631,7 @@ class SshCluster(DiskFaultCluster):
         own = {machine.port for machine in self._machines.values()}
         return sorted(own | {one.host.port for one in self._remotes.values()})
 
-    def _describe_hosts_without_shaping(self) -> list[str]:
+    def _explain_missing_traffic_shaping(self) -> list[str]:
         """Return one message for each host that cannot delay or drop packets, which says why it cannot."""
         lacking = {node: self._get_unsupported_fault_reasons(node).links for node in self.nodes}
         return [
@@ -668,13 +670,13 @@ class SshCluster(DiskFaultCluster):
     def _open_tunnel(self, node: str, port: int) -> socket.socket:
         return open_relay_socket(self._remotes[node].open_forwarded_connection(self.address(node), port))
 
-    async def _start_client_host(self, at_node: str | None) -> ClientHost:
+    async def _start_client_host(self, at_node: str | None) -> ClientHostConnection:
         log = self._directory / "clients.log"
         if at_node is not None:
             sock = await run_on_thread(
                 self._spawn_client_host, at_node, threads=self._remotes[at_node].threads
             )
-            return await ClientHost.from_socket(sock, log, path=())
+            return await ClientHostConnection.from_socket(sock, log, path=())
         for node in self.nodes:
             if self._machines[node].direct != self.address(node):
                 self._remotes[node].raise_setup_error(
@@ -692,7 +694,7 @@ class SshCluster(DiskFaultCluster):
                 stderr=file,
                 start_new_session=True,
             )
-        return await ClientHost.from_socket(ours, log)
+        return await ClientHostConnection.from_socket(ours, log)
 
     def _spawn_client_host(self, node: str) -> socket.socket:
         """Start a process in which clients run on the node's machine, and return a socket to it."""

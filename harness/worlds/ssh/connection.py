@@ -70,7 +70,7 @@ class _HostKeyPolicy:
             raise _UntrustedHostKeyError(f"the host key of {host.endpoint} is revoked in known_hosts")
         if any(blob == one for _, one in known.plain):
             return
-        if key.public_blob is not None and known.is_certified(key.public_blob.key_blob, host):
+        if key.public_blob is not None and known.is_certificate_trusted(key.public_blob.key_blob, host):
             return
         if known.plain:
             raise _UntrustedHostKeyError(

@@ -54,7 +54,7 @@ def check_line_length(line: str, location: str) -> None:
         raise SetupError(f"{location}: the line is longer than the limit of {LINE_LENGTH_MAX:,} characters")
 
 
-def quote(value: object) -> str:
+def quote_for_error(value: object) -> str:
     """Format a value from a hosts file for an error message, as a quoted string of limited length."""
     if not isinstance(value, str):
         return f"a value of type {type(value).__name__}"

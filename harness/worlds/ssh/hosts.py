@@ -22,10 +22,10 @@ from typing import Any
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import inventory_files, openssh, ssh_config
 from splitbrain.harness.worlds.ssh.host import Host
-from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote, read_text
-from splitbrain.harness.worlds.ssh.inventory_hosts import CandidateHost, InventoryHosts
+from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote_for_error, read_text
+from splitbrain.harness.worlds.ssh.inventory_hosts import InventoryHosts, UnresolvedHost
 
-__all__ = ["Host", "HostList", "import_paramiko", "load", "read"]
+__all__ = ["Host", "HostList", "import_paramiko", "load_hosts", "load_hosts_with_notes"]
 
 _FILE_SUFFIXES = (".ini", ".yml", ".yaml", ".json", ".toml", ".conf", ".cfg", ".txt")
 _SSH_OR_SECTION = re.compile(
@@ -59,12 +59,12 @@ def import_paramiko() -> Any:
     return paramiko
 
 
-def read(value: str) -> tuple[Host, ...]:
+def load_hosts(value: str) -> tuple[Host, ...]:
     """Parse the value of the `--hosts` option, and return its hosts. Raises SetupError if it is invalid."""
-    return load(value).hosts
+    return load_hosts_with_notes(value).hosts
 
 
-def load(value: str, *, may_query_dns: bool = True) -> HostList:
+def load_hosts_with_notes(value: str, *, may_query_dns: bool = True) -> HostList:
     """Parse the value of the `--hosts` option, and return its hosts with notes for the user.
 
     Raises SetupError if the value is invalid. If `may_query_dns` is false, ssh's `CanonicalizeHostname`
@@ -112,7 +112,7 @@ class _HostsOptionParser:
         if twice := sorted({name for name in names if names.count(name) > 1}):
             raise SetupError(f"{self._where}: {', '.join(twice)} is there twice")
         return self._resolve_hosts_except_bastions(
-            [CandidateHost(one.destination, one, self._where) for one in targets], names
+            [UnresolvedHost(one.destination, one, self._where) for one in targets], names
         )
 
     def _read_file(self, path: Path, selection: Sequence[str]) -> list[Host]:
@@ -126,9 +126,9 @@ class _HostsOptionParser:
         for name in groups:
             if any(map(_BASTION_GROUP.fullmatch, groups[name])):
                 self._resolver.bastions.add((name, None))
-        self._record_jump_hosts_of_unselected_hosts(groups.keys() - set(names), inventory.make_candidate)
+        self._discover_jump_hosts(groups.keys() - set(names), inventory.make_unresolved_host)
         return self._resolve_hosts_except_bastions(
-            [one for one in map(inventory.make_candidate, names) if one is not None], selection
+            [one for one in map(inventory.make_unresolved_host, names) if one is not None], selection
         )
 
     def _read_ssh_config(self, path: Path, text: str, selection: Sequence[str]) -> list[Host]:
@@ -145,14 +145,14 @@ class _HostsOptionParser:
         check_host_count(len(declared), str(path))
         for name, where in ssh_config.find_names_in_match_lines(directives):
             if name not in declared:
-                self._notes.append(f"{where}: {quote(name)} is not a node: add a Host line for it")
+                self._notes.append(f"{where}: {quote_for_error(name)} is not a node: add a Host line for it")
         names = self._select_hosts(dict.fromkeys(declared, ()), selection)
         if not names:
             self._notes.append(f"if its Host lines are patterns, add the names: {path}:db1,db2")
         candidates = {
-            name: CandidateHost(name, openssh.SshArguments(name, (), path), str(path)) for name in declared
+            name: UnresolvedHost(name, openssh.SshArguments(name, (), path), str(path)) for name in declared
         }
-        self._record_jump_hosts_of_unselected_hosts(declared.keys() - set(names), candidates.get)
+        self._discover_jump_hosts(declared.keys() - set(names), candidates.get)
         hosts: list[Host] = []
         first: dict[object, Host] = {}
         for host in self._resolve_hosts_except_bastions([candidates[name] for name in names], selection):
@@ -185,15 +185,17 @@ class _HostsOptionParser:
                 )
             }
             if not matching:
-                raise SetupError(f"{self._where}: the file has no host in or named {quote(pattern)}")
+                raise SetupError(
+                    f"{self._where}: the file has no host in or named {quote_for_error(pattern)}"
+                )
             if pattern[0] == "&":
                 chosen &= matching
             else:
                 chosen = chosen - matching if pattern[0] == "!" else chosen | matching
         return [name for name in groups if name in chosen]
 
-    def _record_jump_hosts_of_unselected_hosts(
-        self, unselected: Iterable[str], find: Callable[[str], CandidateHost | None]
+    def _discover_jump_hosts(
+        self, unselected: Iterable[str], find: Callable[[str], UnresolvedHost | None]
     ) -> None:
         """Record the jump hosts (bastions) through which the `unselected` hosts are reached.
 
@@ -206,13 +208,13 @@ class _HostsOptionParser:
                     self._resolver.resolve(name, candidate.target, candidate.where)
 
     def _resolve_hosts_except_bastions(
-        self, candidates: Sequence[CandidateHost], explicit_names: Collection[str]
+        self, candidates: Sequence[UnresolvedHost], explicit_names: Collection[str]
     ) -> list[Host]:
         """Return the connection settings of each candidate, leaving out the bastions (jump hosts).
 
         A bastion is kept if it is in `explicit_names`, the hosts that the command line names explicitly.
         """
-        resolved: list[tuple[CandidateHost, Host]] = []
+        resolved: list[tuple[UnresolvedHost, Host]] = []
         for candidate in candidates:
             try:
                 host = self._resolver.resolve(candidate.name, candidate.target, candidate.where)
@@ -240,9 +242,7 @@ class _HostsOptionParser:
             names = (host.name.lower(), candidate.target.destination.lower(), host.hostname)
             namesakes = machines.get(host.endpoint, [])
             is_listed = bastions & {(host.hostname, host.port), *((name, None) for name in names)}
-            if not is_listed and all(
-                _is_different_machine_from_bastion(host, bastion) for bastion in namesakes
-            ):
+            if not is_listed and all(_is_on_separate_private_network(host, bastion) for bastion in namesakes):
                 if namesakes:
                     self._notes.append(
                         f"{host.name} is a node: it has a bastion's address, but another route"
@@ -280,7 +280,7 @@ def _parse_ip_address(name: str) -> IPv4Address | IPv6Address | None:
         return None
 
 
-def _is_different_machine_from_bastion(host: Host, bastion: Host) -> bool:
+def _is_on_separate_private_network(host: Host, bastion: Host) -> bool:
     """Return whether `host` and the jump host `bastion`, which have the same address, are different machines.
 
     They are different if the address is private, and the routes to them go through unrelated jump hosts.

@@ -13,7 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from splitbrain.harness import limits
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote
+from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote_for_error
 from splitbrain.harness.worlds.ssh.openssh import split_destination
 
 _RANGE = re.compile(r"\[(?:([0-9]{0,9}):([0-9]{1,9})|([a-zA-Z]):([a-zA-Z]))(?::([0-9]{1,9}))?\]")
@@ -80,8 +80,8 @@ class Inventory:
             entry = self.hosts[name]
             if port not in (None, entry.port) or user not in (None, entry.user):
                 raise SetupError(
-                    f"{location}: {quote(name)} is there twice, with different ports or users: give each "
-                    "machine its own name, and set ansible_host"
+                    f"{location}: {quote_for_error(name)} is there twice, "
+                    "with different ports or users: give each machine its own name, and set ansible_host"
                 )
             entry.groups.add(group)
             yield entry
@@ -100,7 +100,9 @@ class Inventory:
             for name in TopologicalSorter(parents).static_order():
                 depths[name] = max((depths[parent] + 1 for parent in parents[name]), default=0)
         except CycleError as error:
-            raise SetupError(f"{location}: the group {quote(error.args[1][0])} contains itself") from error
+            raise SetupError(
+                f"{location}: the group {quote_for_error(error.args[1][0])} contains itself"
+            ) from error
         return sorted(self.groups, key=lambda name: (depths[name], self._get_group_priority(name), name))
 
     def _get_group_priority(self, group: str) -> int:
@@ -147,7 +149,7 @@ def expand_ranges(pattern: str, location: str) -> list[str]:
     Raises SetupError if a range is invalid or yields too many names.
     """
     if len(pattern) > _PATTERN_LENGTH_MAX:
-        raise SetupError(f"{location}: {quote(pattern)} is too long for a host name")
+        raise SetupError(f"{location}: {quote_for_error(pattern)} is too long for a host name")
     names, position = [""], 0
     for found in _RANGE.finditer(pattern):
         first, last, first_letter, last_letter, step = found.groups()

@@ -15,7 +15,12 @@ from typing import Any
 import yaml
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_line_length, quote, read_text
+from splitbrain.harness.worlds.ssh.host_files import (
+    NESTING_MAX,
+    check_line_length,
+    quote_for_error,
+    read_text,
+)
 from splitbrain.harness.worlds.ssh.inventory import AnsibleVariable, Inventory, Variables
 
 OPTIONS = ("address", "python", "host", "port", "user", "key", "known_hosts", "jump")
@@ -71,7 +76,7 @@ def is_yaml(text: str) -> bool:
     return bool(_YAML_START.match(next((line for line in lines if line and line[0] not in "#;"), "")))
 
 
-def list_directory(directory: Path) -> Iterator[Path]:
+def list_inventory_files(directory: Path) -> Iterator[Path]:
     """Yield the files of an inventory directory, in the order in which Ansible reads them."""
     for path in _list_files_recursively(directory):
         if not any(part.endswith(_IGNORED_SUFFIXES) for part in path.relative_to(directory).parts):
@@ -142,11 +147,13 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
             else:
                 declared.add(group)
         elif line.startswith("[") and line.endswith("]"):
-            raise SetupError(f"{where}: {quote(line)} is not a section: a group's name has no spaces")
+            raise SetupError(
+                f"{where}: {quote_for_error(line)} is not a section: a group's name has no spaces"
+            )
         elif kind == "vars":
             name, equals, value = line.partition("=")
             if not equals:
-                raise SetupError(f"{where}: expected name=value, found {quote(line)}")
+                raise SetupError(f"{where}: expected name=value, found {quote_for_error(line)}")
             inventory.groups[group].variables[name.strip()] = AnsibleVariable(
                 _parse_ini_value(value.strip()), where
             )
@@ -160,7 +167,9 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
                 raise SetupError(f"{where}: more host entries than the limit of {_ITEMS_MAX:,}")
     for name, where in referenced.items():
         if name not in declared:
-            raise SetupError(f"{where}: the group {quote(name)} is not defined: add a section with its hosts")
+            raise SetupError(
+                f"{where}: the group {quote_for_error(name)} is not defined: add a section with its hosts"
+            )
 
 
 def _parse_host_line(inventory: Inventory, line: str, group: str, location: str, *, is_plain: bool) -> int:
@@ -181,12 +190,12 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, location: str,
             name, equals, value = word.partition("=")
             if not equals:
                 raise SetupError(
-                    f"{location}: expected name=value, found {quote(word)}: write one host per line"
+                    f"{location}: expected name=value, found {quote_for_error(word)}: write one host per line"
                 )
             if is_plain and name not in (*OPTIONS, "splitbrain_address"):
                 raise SetupError(
-                    f"{location}: {quote(word)} is none of {'=, '.join(OPTIONS)}=. If it is a variable for "
-                    "Ansible, start the file with the line [all]"
+                    f"{location}: {quote_for_error(word)} is none of {'=, '.join(OPTIONS)}=. If it is "
+                    "a variable for Ansible, start the file with the line [all]"
                 )
             variables[name] = AnsibleVariable(value if name in OPTIONS else _parse_ini_value(value), location)
     except ValueError as error:
@@ -195,7 +204,7 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, location: str,
         raise SetupError(f"{location}: the line starts with a variable: move it to a section [all:vars]")
     entries = list(inventory.add_hosts(pattern, group, location))
     if is_plain and any(entry.where != location for entry in entries):
-        raise SetupError(f"{location}: {quote(pattern)[1:-1]} is there twice")
+        raise SetupError(f"{location}: {quote_for_error(pattern)[1:-1]} is there twice")
     if not is_plain and (options := [f"{one}=" for one in ("host", "port", "user") if one in variables]):
         inventory.notes.append(
             f"unlike Ansible, splitbrain uses {' and '.join(options)} for SSH if no ansible_ variable is set"
@@ -288,7 +297,9 @@ def _load_yaml(path: Path, text: str, notes: list[str]) -> object:
     # PyYAML's constructors raise built-in errors for a scalar that does not fit its tag.
     except (yaml.YAMLError, ValueError, LookupError, AttributeError, TypeError, OverflowError) as error:
         raise SetupError(f"{path}: invalid YAML: {str(error).partition(chr(10))[0][:200]}") from error
-    notes += [f"{path}:{line}: {quote(key)} replaces an earlier key" for line, key in loader.duplicates]
+    notes += [
+        f"{path}:{line}: {quote_for_error(key)} replaces an earlier key" for line, key in loader.duplicates
+    ]
     return document
 
 
@@ -303,19 +314,21 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
     while left:
         name, content, parent = left.pop()
         if not isinstance(name, str):
-            raise SetupError(f"{path}: a group's name is {quote(name)}: put it in quotes")
-        where = f"{path}: group {quote(name)}"
+            raise SetupError(f"{path}: a group's name is {quote_for_error(name)}: put it in quotes")
+        where = f"{path}: group {quote_for_error(name)}"
         group = inventory.add_group(name)
         group.parents |= {parent} if parent is not None else set()
         sections = _to_mapping(content, where)
         for key in [key for key in sections if key not in ("vars", "hosts", "children")]:
-            inventory.notes.append(f"{where}: {quote(key)} is ignored: it is not hosts, children or vars")
+            inventory.notes.append(
+                f"{where}: {quote_for_error(key)} is ignored: it is not hosts, children or vars"
+            )
         variables = _to_variables(sections.get("vars"), where)
         group.variables |= variables
         for pattern, values in _parse_group_members(sections.get("hosts"), f"{where}: hosts").items():
             if not isinstance(pattern, str):
-                raise SetupError(f"{where}: a host's name is {quote(pattern)}: put it in quotes")
-            place = f"{path}: host {quote(pattern)}"
+                raise SetupError(f"{where}: a host's name is {quote_for_error(pattern)}: put it in quotes")
+            place = f"{path}: host {quote_for_error(pattern)}"
             own = _to_variables(values, place)
             for entry in inventory.add_hosts(pattern, name, place):
                 entry.variables |= own
@@ -329,7 +342,7 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
 
 def _to_mapping(value: object, location: str) -> dict[object, object]:
     if value is not None and not isinstance(value, dict):
-        raise SetupError(f"{location}: expected lines of the form `name:`, found {quote(value)}")
+        raise SetupError(f"{location}: expected lines of the form `name:`, found {quote_for_error(value)}")
     return value or {}
 
 

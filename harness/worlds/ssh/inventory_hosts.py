@@ -12,7 +12,7 @@ from pathlib import Path
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import inventory_files, openssh
-from splitbrain.harness.worlds.ssh.host_files import quote, read_text
+from splitbrain.harness.worlds.ssh.host_files import quote_for_error, read_text
 from splitbrain.harness.worlds.ssh.inventory import HostEntry, Inventory, Variables
 
 _VARIABLES = {
@@ -36,7 +36,7 @@ _CONFIGURED = re.compile(
 
 
 @dataclass(frozen=True)
-class CandidateHost:
+class UnresolvedHost:
     """A host as the user specified it, before ssh's configuration has been applied. It may become a node."""
 
     name: str
@@ -57,7 +57,7 @@ class InventoryHosts:
         self._inventory = Inventory(notes)
         self._notes = notes
         self._directory = path if text is None else path.parent
-        for file in inventory_files.list_directory(path) if text is None else [path]:
+        for file in inventory_files.list_inventory_files(path) if text is None else [path]:
             inventory_files.parse(self._inventory, file, read_text(file) if text is None else text)
         self._ranked = self._inventory.sort_groups_by_precedence(str(path))
         self._load = functools.cache(self._load_variables)
@@ -67,24 +67,27 @@ class InventoryHosts:
         """Return each host's name, with the groups that contain it."""
         return {name: self._inventory.find_host_groups(name) for name in self._inventory.hosts}
 
-    def make_candidate(self, name: str) -> CandidateHost | None:
-        """Return the named host as a `CandidateHost`, with the ssh arguments that the inventory gives it.
+    def make_unresolved_host(self, name: str) -> UnresolvedHost | None:
+        """Return the named host as a `UnresolvedHost`, with the ssh arguments that the inventory gives it.
 
         Returns None if Ansible would not connect to it over SSH. Raises SetupError for an invalid setting.
         """
         entry = self._inventory.hosts[name]
         variables = self._inventory.merge_host_variables(name, self._ranked, self._load)
-        connection = dict(_read_settings(variables, entry, "connection")).get("connection", "ssh")
+        connection = dict(_read_connection_settings(variables, entry, "connection")).get("connection", "ssh")
         if connection.rpartition(".")[2] not in _SSH_CONNECTIONS:
-            self._notes.append(f"{quote(name)} is not a node: its ansible_connection is {quote(connection)}")
+            self._notes.append(
+                f"{quote_for_error(name)} is not a node: "
+                f"its ansible_connection is {quote_for_error(connection)}"
+            )
             return None
-        settings = dict(_read_settings(variables, entry, *_VARIABLES, "jump", "known_hosts"))
+        settings = dict(_read_connection_settings(variables, entry, *_VARIABLES, "jump", "known_hosts"))
         overrides = {key: value for key, value in settings.items() if key in ("address", "python")}
         if overrides.get("python", "").startswith("auto"):  # Ansible's interpreter discovery
             del overrides["python"]
         elif "python" in overrides:
             overrides["python"] = overrides["python"].removeprefix("/usr/bin/env ")
-        return CandidateHost(name, _make_ssh_target(name, entry, settings), entry.where, overrides)
+        return UnresolvedHost(name, _build_ssh_arguments(name, entry, settings), entry.where, overrides)
 
     def _load_variables(self, kind: str, name: str) -> Variables:
         return inventory_files.load_variables(self._directory / kind, name, self._notes)
@@ -95,13 +98,17 @@ class InventoryHosts:
         scopes += [group.variables for group in self._inventory.groups.values()]
         if ignored := sorted({name for scope in scopes for name in scope} - used):
             more = f" and {len(ignored) - 10} more" if len(ignored) > 10 else ""
-            self._notes.append(f"{path}: ignored variables: {', '.join(map(quote, ignored[:10]))}{more}")
+            self._notes.append(
+                f"{path}: ignored variables: {', '.join(map(quote_for_error, ignored[:10]))}{more}"
+            )
         for file in dict.fromkeys([Path.cwd() / "ansible.cfg", self._directory.absolute() / "ansible.cfg"]):
             if os.path.isfile(file) and (keys := _CONFIGURED.findall(read_text(file))):
                 self._notes.append(f"{file} is not read: repeat its {', '.join(keys)} in the inventory")
 
 
-def _read_settings(variables: Variables, entry: HostEntry, *keys: str) -> Iterator[tuple[str, str]]:
+def _read_connection_settings(
+    variables: Variables, entry: HostEntry, *keys: str
+) -> Iterator[tuple[str, str]]:
     """Yield (key, value) for each of a host's connection settings in `keys`, such as "user" or "port".
 
     The values come from the host's Ansible `variables`, or from the options in its inventory `entry`.
@@ -129,7 +136,9 @@ def _read_settings(variables: Variables, entry: HostEntry, *keys: str) -> Iterat
         if value is inventory_files.ENCRYPTED:
             raise SetupError(f"{variable.where}: {name} is encrypted: write its value, or use ~/.ssh/config")
         if not isinstance(value, str | int) or (isinstance(value, bool) and key != "checking"):
-            raise SetupError(f"{variable.where}: {name} is {quote(value)}: write a string, in quotes")
+            raise SetupError(
+                f"{variable.where}: {name} is {quote_for_error(value)}: write a string, in quotes"
+            )
         if re.search(r"\{[{%]", str(value)):
             raise SetupError(
                 f"{variable.where}: {name} is a template, which is not evaluated: write its value"
@@ -142,7 +151,7 @@ def _read_settings(variables: Variables, entry: HostEntry, *keys: str) -> Iterat
             yield key, str(value).strip()
 
 
-def _make_ssh_target(name: str, entry: HostEntry, settings: Mapping[str, str]) -> openssh.SshArguments:
+def _build_ssh_arguments(name: str, entry: HostEntry, settings: Mapping[str, str]) -> openssh.SshArguments:
     """Convert a host's inventory settings to the arguments of an ssh command.
 
     The options are in the order in which Ansible passes them, because ssh uses the first value that it gets
@@ -154,9 +163,13 @@ def _make_ssh_target(name: str, entry: HostEntry, settings: Mapping[str, str]) -
         try:
             options, config, rest = openssh.parse_arguments(shlex.split(settings.get(key, "")))
         except ValueError as error:
-            raise SetupError(f"{where}: {_VARIABLES[key][0]} is invalid: {quote(str(error))}") from error
+            raise SetupError(
+                f"{where}: {_VARIABLES[key][0]} is invalid: {quote_for_error(str(error))}"
+            ) from error
         if rest:
-            raise SetupError(f"{where}: {_VARIABLES[key][0]}: {quote(rest[0])} is not an option of ssh")
+            raise SetupError(
+                f"{where}: {_VARIABLES[key][0]}: {quote_for_error(rest[0])} is not an option of ssh"
+            )
         configs.extend([config] if config else [])
         return options
 
@@ -165,7 +178,9 @@ def _make_ssh_target(name: str, entry: HostEntry, settings: Mapping[str, str]) -
         prefix, _, destination = settings["host"].rpartition("@")
         user = prefix or user
         if destination.count(":") == 1:
-            raise SetupError(f"{where}: the address {quote(destination)} has a port: move it to ansible_port")
+            raise SetupError(
+                f"{where}: the address {quote_for_error(destination)} has a port: move it to ansible_port"
+            )
     options = parse_ssh_arguments("first_arguments")
     if settings.get("checking", "").lower() in ("false", "no", "off", "0"):
         options.append("StrictHostKeyChecking=no")

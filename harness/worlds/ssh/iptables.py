@@ -25,7 +25,7 @@ class Chain:
         self._name, self._table, self._ports = name, table, sorted(ports)
         self._rules: Sequence[tuple[str, str]] = []
         self._programs = ["iptables"]
-        if _is_usable("ip6tables", table):  # the kernel may have no IPv6
+        if _is_iptables_usable("ip6tables", table):  # the kernel may have no IPv6
             self._programs.append("ip6tables")
         self.set_rules([])
         for program in self._programs:
@@ -64,7 +64,7 @@ def remove(name: str, table: str, hook: str) -> None:
             _try_command(program, table, "-X", name)
 
 
-def _is_usable(program: str, table: str) -> bool:
+def _is_iptables_usable(program: str, table: str) -> bool:
     return shutil.which(f"{program}-restore") is not None and _try_command(program, table, "-S")
 
 

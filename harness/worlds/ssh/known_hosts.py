@@ -28,7 +28,7 @@ class KnownKeys:
     authorities: list[tuple[str, bytes]] = field(default_factory=list)
     revoked: list[tuple[str, bytes]] = field(default_factory=list)
 
-    def is_certified(self, certificate: bytes, host: Host) -> bool:
+    def is_certificate_trusted(self, certificate: bytes, host: Host) -> bool:
         """Return whether `certificate` is currently valid for the host, and signed by a trusted authority."""
         from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
         from cryptography.hazmat.primitives import serialization

@@ -21,7 +21,7 @@ from splitbrain.harness.worlds.ssh.hosts import Host, import_paramiko
 from splitbrain.harness.worlds.ssh.program import LaunchPlan
 
 
-def _get_records_directory() -> Path:
+def _get_used_hosts_directory() -> Path:
     """Return the local directory in which runs record the hosts that they use.
 
     It has one file per host, because several runs may write at once.
@@ -29,8 +29,10 @@ def _get_records_directory() -> Path:
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "splitbrain/hosts")
 
 
-def _get_record_path(host: Host) -> Path:
-    return _get_records_directory() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
+def _get_host_record_path(host: Host) -> Path:
+    return (
+        _get_used_hosts_directory() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
+    )
 
 
 def record_host(host: Host) -> None:
@@ -39,7 +41,7 @@ def record_host(host: Host) -> None:
     Call this after the host has responded, and before changing anything on it. Raises OSError if the record
     cannot be written.
     """
-    record = _get_record_path(host)
+    record = _get_host_record_path(host)
     record.parent.mkdir(parents=True, exist_ok=True)
     new = record.with_name(f".{record.name}.{os.getpid()}")
     new.write_bytes(msgspec.json.format(msgspec.json.encode(host)) + b"\n")
@@ -54,7 +56,9 @@ def remove_leftovers(chosen: Sequence[Host] | None, tell: Callable[[str], None])
     """
     failures = []
     records = (
-        sorted(_get_records_directory().glob("*.json")) if chosen is None else map(_get_record_path, chosen)
+        sorted(_get_used_hosts_directory().glob("*.json"))
+        if chosen is None
+        else map(_get_host_record_path, chosen)
     )
     for number, record in enumerate(records):
         try:
@@ -76,7 +80,7 @@ def remove_leftovers(chosen: Sequence[Host] | None, tell: Callable[[str], None])
     if failures:
         raise SetupError(
             f"{'; '.join(failures)} (if a host no longer exists, remove its file in "
-            f"{_get_records_directory()})"
+            f"{_get_used_hosts_directory()})"
         )
 
 

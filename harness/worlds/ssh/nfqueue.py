@@ -153,7 +153,7 @@ class NfqueueShaper:
         packet = int.from_bytes(attributes[_PACKET_HEADER][:4])
         content = attributes[_PAYLOAD]
         six = content[0] >> 4 == 6
-        link, shape = (queue, _parse_destination(content)), self._shapes[queue]
+        link, shape = (queue, _parse_destination_ip(content)), self._shapes[queue]
         if (model := self._models.get(link)) is None or model.shape != shape:
             model = self._models[link] = LinkModel(shape)
         arrivals = model.draw_arrivals(len(content), time.monotonic())
@@ -168,7 +168,7 @@ class NfqueueShaper:
             heapq.heappush(self._waiting, held)
 
     def _release_packet(self, held: _HeldPacket) -> None:
-        link = _parse_destination(held.content)
+        link = _parse_destination_ip(held.content)
         # The queue would repair the checksum of a corrupted packet, which its receiver drops anyway.
         is_queued = held.wrong is None and self._held_packet_queues.try_to_hold_frame(
             link, held.content, time.monotonic()
@@ -206,7 +206,7 @@ def remove_rules() -> None:
     iptables.remove(*_PLACE)
 
 
-def _parse_destination(packet: bytes) -> bytes:
+def _parse_destination_ip(packet: bytes) -> bytes:
     return packet[24:40] if packet[0] >> 4 == 6 else packet[16:20]
 
 
@@ -218,7 +218,7 @@ def _send_raw_packet(packet: bytes) -> None:
     family = socket.AF_INET6 if packet[0] >> 4 == 6 else socket.AF_INET
     with suppress(OSError), socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as sock:
         sock.setsockopt(socket.SOL_SOCKET, _SO_MARK, _COPY)
-        sock.sendto(packet, (socket.inet_ntop(family, _parse_destination(packet)), 0))
+        sock.sendto(packet, (socket.inet_ntop(family, _parse_destination_ip(packet)), 0))
 
 
 def _bind_queues() -> socket.socket:

@@ -21,7 +21,7 @@ from pathlib import Path
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import ssh_config
 from splitbrain.harness.worlds.ssh.host import Host
-from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, quote, read_text
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, quote_for_error, read_text
 
 Settings = Mapping[str, list[str]]
 """The values of each keyword of ssh_config(5), which is in lower case."""
@@ -65,7 +65,7 @@ def split_destination(word: str, location: str) -> tuple[str | None, str, str | 
     """Split `[user@]name[:port]` into (user, name, port). Raises SetupError if `word` has another form."""
     parts = _DESTINATION.fullmatch(word)
     if parts is None:
-        raise SetupError(f"{location}: {quote(word)} is no host: [user@]name[:port]")
+        raise SetupError(f"{location}: {quote_for_error(word)} is no host: [user@]name[:port]")
     return parts["user"], parts["bracketed"] or parts["bare"] or parts["plain"], parts["port"]
 
 
@@ -81,7 +81,7 @@ def make_user_option(user: str | None, location: str) -> list[str]:
     Raises SetupError if the user name is invalid.
     """
     if user is not None and (not user or not user.isprintable() or set(user) & set("\"'#")):
-        raise SetupError(f"{location}: {quote(user)} is not a user name")
+        raise SetupError(f"{location}: {quote_for_error(user)} is not a user name")
     return [] if user is None else [make_quoted_option("User", user)]
 
 
@@ -91,7 +91,7 @@ def make_port_option(port: str | None, location: str) -> list[str]:
     Raises SetupError if the port is invalid.
     """
     if port is not None and not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 1 << 16):
-        raise SetupError(f"{location}: port={quote(port)[1:-1]} is no number from 1 to 65535")
+        raise SetupError(f"{location}: port={quote_for_error(port)[1:-1]} is no number from 1 to 65535")
     return [] if port is None else [f"Port={int(port)}"]
 
 
@@ -162,21 +162,21 @@ class SshHostResolver(ExitStack):
         """
         self._hops = self._hops + 1 if depth else 0
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
-            raise JumpHostLoopError(f"{location}: the jump hosts of {quote(name)} form a loop")
+            raise JumpHostLoopError(f"{location}: the jump hosts of {quote_for_error(name)} form a loop")
         settings = self._resolve_settings(target, location)
         host = _make_host_from_settings(name, target.destination, settings)
         for value in (host.name, host.hostname):
             _check_host_name(value, location)
         make_user_option(host.user, location)
         if host.command is not None:
-            self._record_bastions_of_proxy_command(
+            self._record_proxy_command_bastions(
                 settings["proxycommand"][0], host, target.config, location, depth
             )
         elif (hops := settings.get("proxyjump", ["none"])[0]) != "none":
-            host = replace(host, jump=self._resolve_jumps(hops, host, target, location, depth))
+            host = replace(host, jump=self._resolve_proxy_jump_chain(hops, host, target, location, depth))
         return host
 
-    def _resolve_jumps(
+    def _resolve_proxy_jump_chain(
         self, hops: str, host: Host, target: SshArguments, location: str, depth: int
     ) -> Host | None:
         jump = None
@@ -191,13 +191,13 @@ class SshHostResolver(ExitStack):
         return jump
 
     def _resolve_bastion(self, target: SshArguments, location: str, depth: int) -> Host:
-        if not _is_address(target.destination):  # machines behind forwarded ports share an address
+        if not _is_ip_or_localhost(target.destination):  # machines behind forwarded ports share an address
             self.bastions.add((target.destination, None))
         host = self.resolve(target.destination, target, location, depth)
         self.jump_hosts.add(host)
         return host
 
-    def _record_bastions_of_proxy_command(
+    def _record_proxy_command_bastions(
         self, command: str, host: Host, config: Path | None, location: str, depth: int
     ) -> None:
         """Find the machines that the ProxyCommand `command` connects through, and record each as a jump host.
@@ -229,7 +229,7 @@ class SshHostResolver(ExitStack):
         if not starts:  # nc, socat and the like: any word may name the proxy
             arguments = re.sub("%.", "", arguments)
             for name, port in re.findall(r"([\w.-]+)(?::([0-9]{1,5})(?![\w.]))?", arguments):
-                if name not in (host.name, host.hostname) and not (port and _is_address(name)):
+                if name not in (host.name, host.hostname) and not (port and _is_ip_or_localhost(name)):
                     self.bastions.add((name, None))
                 elif port and (name, int(port)) != (host.hostname, host.port):
                     self.bastions.add((name, int(port)))
@@ -239,7 +239,9 @@ class SshHostResolver(ExitStack):
             _check_host_name(target.destination, location)
             for option in target.options:
                 if not option.replace("\t", " ").isprintable():
-                    raise SetupError(f"{location}: the ssh option {quote(option)} has a control character")
+                    raise SetupError(
+                        f"{location}: the ssh option {quote_for_error(option)} has a control character"
+                    )
             has_ssh = shutil.which("ssh") is not None
             self._settings[target] = (
                 self._resolve_settings_with_ssh_command
@@ -325,7 +327,7 @@ class SshHostResolver(ExitStack):
             if config is not None:
                 text = self._read_config(config)
                 ssh_config.reject_untrusted_match_exec(ssh_config.parse(config, text))
-            elif _is_home_same_as_in_passwd():
+            elif _is_default_home_directory():
                 return ""
             else:  # ssh ignores $HOME when it looks for its configuration
                 text = f'Include "{os.path.expanduser("~/.ssh/config")}" /etc/ssh/ssh_config\n'
@@ -440,14 +442,14 @@ def _split_shell_words(command: str) -> Iterator[str]:
 
 def _check_host_name(name: str, location: str) -> None:
     if not re.fullmatch(r"[\w:][\w.:%+/~=@-]{0,254}", name):
-        raise SetupError(f"{location}: {quote(name)} is not a host name or an address")
+        raise SetupError(f"{location}: {quote_for_error(name)} is not a host name or an address")
 
 
-def _is_address(name: str) -> bool:
+def _is_ip_or_localhost(name: str) -> bool:
     return name == "localhost" or bool(re.fullmatch(r"[0-9.]+|.*:.*", name))
 
 
-def _is_home_same_as_in_passwd() -> bool:
+def _is_default_home_directory() -> bool:
     try:
         return os.path.expanduser("~") == pwd.getpwuid(os.getuid()).pw_dir
     except KeyError:

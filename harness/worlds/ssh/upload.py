@@ -64,7 +64,7 @@ def bundle_harness_for_upload() -> DirectoryToUpload:
     return _bundle_package("harness")
 
 
-def bundle_agent_for_upload() -> DirectoryToUpload:
+def bundle_reference_system() -> DirectoryToUpload:
     """Bundle the reference system (`impl`), without its dependencies, for upload to a host."""
     return _bundle_package("impl")
 
@@ -137,14 +137,16 @@ def _bundle_wheels(
         sorted(host_platform.items()),
     )
 
-    def pack() -> bytes:
+    def build_wheels_archive() -> bytes:
         with tempfile.TemporaryDirectory() as directory:
             if pins:
                 _download_available_wheels(host_platform, pins, directory)
             unpacked = [(str(path), os.path.relpath(path, directory)) for path in Path(directory).rglob("*")]
             return _make_tar([*unpacked, *plain])
 
-    return DirectoryToUpload(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
+    return DirectoryToUpload(
+        f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", build_wheels_archive
+    )
 
 
 def _download_available_wheels(

@@ -148,7 +148,7 @@ def _start_watchdog(run_settings: dict[str, Any]) -> dict[str, Any]:
     lock = acquire_host_lock(run_settings["run"])
     for run in firewall.list_runs():
         node.heal(run)  # left by a run whose watchdog and init were both killed
-    boot.remove_unused_directories()
+    boot.evict_stale_cache_directories()
     listener = socket.socket(socket.AF_UNIX)
     Path(SOCKET).unlink(missing_ok=True)
     listener.bind(SOCKET)

@@ -34,8 +34,8 @@ from splitbrain.impl.features.acl.rows import (
 )
 from splitbrain.impl.formats.timestamps import NEVER
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import FailureCode, RequestFailed
 
@@ -44,7 +44,7 @@ NOT_FOUND = "ACL not found"
 Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 
-async def _decode_request_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
+async def _decode_request_body(exchange: HttpExchange, kind: type[Kind], what: str) -> Kind:
     """Decode the JSON request body as the struct type `kind`.
 
     Raises HttpError 400 if the body is invalid. `what` names the body in that error's message.
@@ -58,7 +58,7 @@ async def _decode_request_body(exchange: Exchange, kind: type[Kind], what: str) 
 # --- Tokens
 
 
-async def _bootstrap_acls(exchange: Exchange) -> Response:
+async def _bootstrap_acls(exchange: HttpExchange) -> Response:
     given = BootstrapBody()
     if exchange.get_content_length():
         given = await _decode_request_body(exchange, BootstrapBody, "Request")
@@ -73,7 +73,7 @@ async def _bootstrap_acls(exchange: Exchange) -> Response:
     return exchange.respond_with_json({"ID": made.token.secret, **token_to_json(made)})
 
 
-async def _list_tokens(exchange: Exchange) -> Response:
+async def _list_tokens(exchange: HttpExchange) -> Response:
     parameters = exchange.parameters
     filters = [parameters.get(name, "") for name in ("policy", "role", "authmethod")]
     if sum(map(bool, filters)) > 1:
@@ -83,7 +83,7 @@ async def _list_tokens(exchange: Exchange) -> Response:
     return await exchange.respond_with_list(found, token_to_json, *make_query_headers(reply))
 
 
-async def _create_token(exchange: Exchange) -> Response:
+async def _create_token(exchange: HttpExchange) -> Response:
     given = await _decode_request_body(exchange, TokenBody, "Token")
     return await _create_or_update_token(
         exchange, given, given.accessor_id or exchange.agent.generate_uuid(), is_new=True
@@ -91,7 +91,7 @@ async def _create_token(exchange: Exchange) -> Response:
 
 
 async def _create_or_update_token(
-    exchange: Exchange, given: TokenBody, accessor: str, *, is_new: bool
+    exchange: HttpExchange, given: TokenBody, accessor: str, *, is_new: bool
 ) -> Response:
     if given.auth_method:
         raise RequestFailed("AuthMethod field is disallowed outside of login")
@@ -105,8 +105,8 @@ async def _create_or_update_token(
     )
 
 
-async def _handle_token_request(exchange: Exchange) -> Response:
-    accessor = parse_key(exchange.path)
+async def _handle_token_request(exchange: HttpExchange) -> Response:
+    accessor = decode_url_path(exchange.path)
     if exchange.method == "PUT":
         if accessor.endswith("/clone"):
             return await _clone_token(exchange, accessor.removesuffix("/clone"))
@@ -133,7 +133,7 @@ def _raise_token_not_found() -> NoReturn:
     raise RequestFailed(f"token does not exist: {NOT_FOUND}", FailureCode.DENIED)
 
 
-async def _clone_token(exchange: Exchange, accessor: str) -> Response:
+async def _clone_token(exchange: HttpExchange, accessor: str) -> Response:
     given = await _decode_request_body(exchange, TokenBody, "Token")
     new_id = exchange.agent.generate_uuid
     order = leader_requests.CloneToken(accessor, new_id(), new_id(), given.description)
@@ -143,14 +143,14 @@ async def _clone_token(exchange: Exchange, accessor: str) -> Response:
     return exchange.respond_with_json(token_to_json(made))
 
 
-async def _read_own_token(exchange: Exchange) -> Response:
+async def _read_own_token(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(queries.ReadOwnToken(exchange.token))
     if reply.result is None:
         _raise_token_not_found()
     return exchange.respond_with_json(token_to_json(reply.result), *make_query_headers(reply))
 
 
-async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> dict[str, Any]:
+async def _fetch_expanded_token_fields(exchange: HttpExchange, view: TokenView) -> dict[str, Any]:
     """Return the extra JSON fields of a token that is read with `?expanded`.
 
     They list the token's roles and all its policies: its own, those of its roles, and those generated for
@@ -182,7 +182,7 @@ async def _fetch_expanded_token_fields(exchange: Exchange, view: TokenView) -> d
     }
 
 
-async def _delete_acl_object(exchange: Exchange, request: Any, what: str) -> Response:
+async def _delete_acl_object(exchange: HttpExchange, request: Any, what: str) -> Response:
     if not (await exchange.send_request(request, non_blocking=True)).result:
         raise HttpError(404, f"Cannot find {what} to delete")
     return exchange.respond_with_json(True)
@@ -202,19 +202,19 @@ def _make_not_found_error(what: str, id_: str = "") -> HttpError:
 # --- Policies
 
 
-async def _list_policies(exchange: Exchange) -> Response:
+async def _list_policies(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(queries.ListPolicies())
     return await exchange.respond_with_list(reply.result, policy_stub_to_json, *make_query_headers(reply))
 
 
-async def _create_policy(exchange: Exchange) -> Response:
+async def _create_policy(exchange: HttpExchange) -> Response:
     given = await _decode_request_body(exchange, PolicyBody, "Policy")
     if given.id:
         raise HttpError(400, "Cannot specify the ID when creating a new policy")
     return await _create_or_update_policy(exchange, given, "")
 
 
-async def _create_or_update_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
+async def _create_or_update_policy(exchange: HttpExchange, given: PolicyBody, id_: str) -> Response:
     policy = given.to_row(id_ or exchange.agent.generate_uuid())
     made = (
         await exchange.send_request(leader_requests.SetPolicy(policy, is_new=not id_), non_blocking=True)
@@ -222,8 +222,8 @@ async def _create_or_update_policy(exchange: Exchange, given: PolicyBody, id_: s
     return exchange.respond_with_json(policy_to_json(made))
 
 
-async def _handle_policy_request(exchange: Exchange) -> Response:
-    id_ = parse_key(exchange.path)
+async def _handle_policy_request(exchange: HttpExchange) -> Response:
+    id_ = decode_url_path(exchange.path)
     if exchange.method == "PUT":
         given = await _decode_request_body(exchange, PolicyBody, "Policy")
         if given.id not in ("", id_):
@@ -236,14 +236,14 @@ async def _handle_policy_request(exchange: Exchange) -> Response:
     return await _respond_with_policy(exchange, queries.ReadPolicy(id_))
 
 
-async def _read_policy_by_name(exchange: Exchange) -> Response:
-    name = parse_key(exchange.path)
+async def _read_policy_by_name(exchange: HttpExchange) -> Response:
+    name = decode_url_path(exchange.path)
     if not name:
         raise HttpError(400, "Missing policy Name")
     return await _respond_with_policy(exchange, queries.ReadPolicy(name=name))
 
 
-async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) -> Response:
+async def _respond_with_policy(exchange: HttpExchange, query: queries.ReadPolicy) -> Response:
     reply = await exchange.send_request(query)
     if reply.result is None:
         raise _make_not_found_error("policy", query.id)
@@ -253,16 +253,16 @@ async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) ->
 # --- Roles
 
 
-async def _list_roles(exchange: Exchange) -> Response:
+async def _list_roles(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(queries.ListRoles(exchange.parameters.get("policy", "")))
     return await exchange.respond_with_list(reply.result, role_to_json, *make_query_headers(reply))
 
 
-async def _create_role(exchange: Exchange) -> Response:
+async def _create_role(exchange: HttpExchange) -> Response:
     return await _create_or_update_role(exchange, "")
 
 
-async def _create_or_update_role(exchange: Exchange, id_: str) -> Response:
+async def _create_or_update_role(exchange: HttpExchange, id_: str) -> Response:
     given = await _decode_request_body(exchange, RoleBody, "Role")
     if given.id not in ("", id_):
         raise HttpError(400, "Role ID in URL and payload do not match")
@@ -275,8 +275,8 @@ async def _create_or_update_role(exchange: Exchange, id_: str) -> Response:
     return exchange.respond_with_json(role_to_json(made))
 
 
-async def _handle_role_request(exchange: Exchange) -> Response:
-    id_ = parse_key(exchange.path)
+async def _handle_role_request(exchange: HttpExchange) -> Response:
+    id_ = decode_url_path(exchange.path)
     if exchange.method == "PUT":
         return await _create_or_update_role(exchange, id_)
     if not id_:
@@ -286,14 +286,14 @@ async def _handle_role_request(exchange: Exchange) -> Response:
     return await _respond_with_role(exchange, queries.ReadRole(id_))
 
 
-async def _read_role_by_name(exchange: Exchange) -> Response:
-    name = parse_key(exchange.path)
+async def _read_role_by_name(exchange: HttpExchange) -> Response:
+    name = decode_url_path(exchange.path)
     if not name:
         raise HttpError(400, "Missing role Name")
     return await _respond_with_role(exchange, queries.ReadRole(name=name))
 
 
-async def _respond_with_role(exchange: Exchange, query: queries.ReadRole) -> Response:
+async def _respond_with_role(exchange: HttpExchange, query: queries.ReadRole) -> Response:
     reply = await exchange.send_request(query)
     if reply.result is None:
         raise _make_not_found_error("role", query.id)
@@ -310,8 +310,8 @@ class _AgentTokenBody(msgspec.Struct, frozen=True, rename="pascal"):
         return "_GivenAgentToken()"
 
 
-async def _set_agent_token(exchange: Exchange) -> Response:
-    name = parse_key(exchange.path)
+async def _set_agent_token(exchange: HttpExchange) -> Response:
+    name = decode_url_path(exchange.path)
     given = await body.read_json_body(exchange, _AgentTokenBody)
     try:
         await exchange.agent.tokens.set_token(name, given.token)
@@ -323,7 +323,7 @@ async def _set_agent_token(exchange: Exchange) -> Response:
 # --- Unsupported endpoints
 
 
-async def _get_replication_status(exchange: Exchange) -> Response:
+async def _get_replication_status(exchange: HttpExchange) -> Response:
     """Report that ACL replication is disabled. A secondary datacenter has no copy of the ACL data, and sends
     its ACL requests to the primary."""
     return exchange.respond_with_json(
@@ -342,15 +342,15 @@ async def _get_replication_status(exchange: Exchange) -> Response:
     )
 
 
-async def _respond_with_empty_list(exchange: Exchange) -> Response:
+async def _list_unsupported_acl_objects(exchange: HttpExchange) -> Response:
     """Respond to a request that lists auth methods or binding rules. These features are not implemented, so
     the list is empty. The caller still needs `acl:read`."""
     reply = await exchange.send_request(queries.ListPolicies())
     return exchange.respond_with_json([], *make_query_headers(reply))
 
 
-def _make_unsupported_feature_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
-    async def handle_request(exchange: Exchange) -> Response:
+def _make_unsupported_feature_handler(what: str) -> Callable[[HttpExchange], Awaitable[Response]]:
+    async def handle_request(exchange: HttpExchange) -> Response:
         await exchange.send_request(queries.ListPolicies(), non_blocking=True)
         if exchange.method == "PUT":
             raise HttpError(400, "there are no auth methods here: make tokens instead (/v1/acl/token)")
@@ -361,20 +361,20 @@ def _make_unsupported_feature_handler(what: str) -> Callable[[Exchange], Awaitab
     return handle_request
 
 
-async def _login(exchange: Exchange) -> Response:
+async def _login(exchange: HttpExchange) -> Response:
     raise RequestFailed(f"{NOT_FOUND}: there are no auth methods", FailureCode.DENIED)
 
 
-async def _logout(exchange: Exchange) -> Response:
+async def _logout(exchange: HttpExchange) -> Response:
     if not exchange.token:
         raise HttpError(401, "Supplied token does not exist")
     raise RequestFailed("Permission denied: token wasn't created via login", FailureCode.DENIED)
 
 
-def _make_route_requiring_acls_enabled(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _make_acl_route(*methods: str, to: Callable[[HttpExchange], Awaitable[Response]]) -> Route:
     """Return a route that calls the handler `to` if ACLs are enabled, and responds with 401 otherwise."""
 
-    async def handle_request(exchange: Exchange) -> Response:
+    async def handle_request(exchange: HttpExchange) -> Response:
         if not exchange.agent.config.acl.enabled:
             raise HttpError(401, "ACL support disabled")
         return await to(exchange)
@@ -385,35 +385,27 @@ def _make_route_requiring_acls_enabled(*methods: str, to: Callable[[Exchange], A
 _ALL = ("GET", "PUT", "DELETE")
 
 ROUTES = {
-    "/v1/acl/bootstrap": _make_route_requiring_acls_enabled("PUT", to=_bootstrap_acls),
-    "/v1/acl/replication": _make_route_requiring_acls_enabled("GET", to=_get_replication_status),
-    "/v1/acl/tokens": _make_route_requiring_acls_enabled("GET", to=_list_tokens),
-    "/v1/acl/token": _make_route_requiring_acls_enabled("PUT", to=_create_token),
-    "/v1/acl/token/self": _make_route_requiring_acls_enabled("GET", to=_read_own_token),
-    "/v1/acl/token/": _make_route_requiring_acls_enabled(*_ALL, to=_handle_token_request),
-    "/v1/acl/policies": _make_route_requiring_acls_enabled("GET", to=_list_policies),
-    "/v1/acl/policy": _make_route_requiring_acls_enabled("PUT", to=_create_policy),
-    "/v1/acl/policy/name/": _make_route_requiring_acls_enabled("GET", to=_read_policy_by_name),
-    "/v1/acl/policy/": _make_route_requiring_acls_enabled(*_ALL, to=_handle_policy_request),
-    "/v1/acl/roles": _make_route_requiring_acls_enabled("GET", to=_list_roles),
-    "/v1/acl/role": _make_route_requiring_acls_enabled("PUT", to=_create_role),
-    "/v1/acl/role/name/": _make_route_requiring_acls_enabled("GET", to=_read_role_by_name),
-    "/v1/acl/role/": _make_route_requiring_acls_enabled(*_ALL, to=_handle_role_request),
-    "/v1/acl/auth-methods": _make_route_requiring_acls_enabled("GET", to=_respond_with_empty_list),
-    "/v1/acl/auth-method": _make_route_requiring_acls_enabled(
-        "PUT", to=_make_unsupported_feature_handler("auth method")
-    ),
-    "/v1/acl/auth-method/": _make_route_requiring_acls_enabled(
-        *_ALL, to=_make_unsupported_feature_handler("auth method")
-    ),
-    "/v1/acl/binding-rules": _make_route_requiring_acls_enabled("GET", to=_respond_with_empty_list),
-    "/v1/acl/binding-rule": _make_route_requiring_acls_enabled(
-        "PUT", to=_make_unsupported_feature_handler("binding rule")
-    ),
-    "/v1/acl/binding-rule/": _make_route_requiring_acls_enabled(
-        *_ALL, to=_make_unsupported_feature_handler("binding rule")
-    ),
-    "/v1/agent/token/": _make_route_requiring_acls_enabled("PUT", to=_set_agent_token),
-    "/v1/acl/login": _make_route_requiring_acls_enabled("POST", to=_login),
-    "/v1/acl/logout": _make_route_requiring_acls_enabled("POST", to=_logout),
+    "/v1/acl/bootstrap": _make_acl_route("PUT", to=_bootstrap_acls),
+    "/v1/acl/replication": _make_acl_route("GET", to=_get_replication_status),
+    "/v1/acl/tokens": _make_acl_route("GET", to=_list_tokens),
+    "/v1/acl/token": _make_acl_route("PUT", to=_create_token),
+    "/v1/acl/token/self": _make_acl_route("GET", to=_read_own_token),
+    "/v1/acl/token/": _make_acl_route(*_ALL, to=_handle_token_request),
+    "/v1/acl/policies": _make_acl_route("GET", to=_list_policies),
+    "/v1/acl/policy": _make_acl_route("PUT", to=_create_policy),
+    "/v1/acl/policy/name/": _make_acl_route("GET", to=_read_policy_by_name),
+    "/v1/acl/policy/": _make_acl_route(*_ALL, to=_handle_policy_request),
+    "/v1/acl/roles": _make_acl_route("GET", to=_list_roles),
+    "/v1/acl/role": _make_acl_route("PUT", to=_create_role),
+    "/v1/acl/role/name/": _make_acl_route("GET", to=_read_role_by_name),
+    "/v1/acl/role/": _make_acl_route(*_ALL, to=_handle_role_request),
+    "/v1/acl/auth-methods": _make_acl_route("GET", to=_list_unsupported_acl_objects),
+    "/v1/acl/auth-method": _make_acl_route("PUT", to=_make_unsupported_feature_handler("auth method")),
+    "/v1/acl/auth-method/": _make_acl_route(*_ALL, to=_make_unsupported_feature_handler("auth method")),
+    "/v1/acl/binding-rules": _make_acl_route("GET", to=_list_unsupported_acl_objects),
+    "/v1/acl/binding-rule": _make_acl_route("PUT", to=_make_unsupported_feature_handler("binding rule")),
+    "/v1/acl/binding-rule/": _make_acl_route(*_ALL, to=_make_unsupported_feature_handler("binding rule")),
+    "/v1/agent/token/": _make_acl_route("PUT", to=_set_agent_token),
+    "/v1/acl/login": _make_acl_route("POST", to=_login),
+    "/v1/acl/logout": _make_acl_route("POST", to=_logout),
 }

@@ -29,10 +29,10 @@ from splitbrain.impl.features.acl.rows import (
     build_token_view,
     find_policy_by_name,
     find_role_by_name,
-    make_name_key,
+    make_name_index_key,
 )
 from splitbrain.impl.features.catalog import InvalidChange, SecondaryIndexRow
-from splitbrain.impl.state import Command, Schema, Store, Unsigned
+from splitbrain.impl.state import Command, Store, TableSchema, Unsigned
 
 
 class PolicyOrRoleLink(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omit_defaults=True):
@@ -45,7 +45,7 @@ class PolicyOrRoleLink(msgspec.Struct, frozen=True, rename={"id": "ID", "name": 
 def _resolve_links(
     links: Iterable[PolicyOrRoleLink],
     kind: str,
-    table: Schema[Any],
+    table: TableSchema[Any],
     store: Store,
     find_by_name: Callable[[Store, str], Any],
 ) -> tuple[str, ...]:
@@ -164,12 +164,12 @@ def _update_name_index(
 
     Raises InvalidChange, with `conflict_message` as the message, if another policy or role has the name.
     """
-    named = store[NAMES].get(make_name_key(kind, name))
+    named = store[NAMES].get(make_name_index_key(kind, name))
     if named is not None and named.name != id_:
         raise InvalidChange(conflict_message)
-    if old_name is not None and make_name_key(kind, old_name) != make_name_key(kind, name):
-        store[NAMES].remove(index, make_name_key(kind, old_name))
-    store[NAMES].put(index, SecondaryIndexRow(make_name_key(kind, name), id_))
+    if old_name is not None and make_name_index_key(kind, old_name) != make_name_index_key(kind, name):
+        store[NAMES].remove(index, make_name_index_key(kind, old_name))
+    store[NAMES].put(index, SecondaryIndexRow(make_name_index_key(kind, name), id_))
 
 
 class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):
@@ -231,7 +231,7 @@ class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
         if policy is None:
             return False
         store[POLICIES].remove(index, policy.id)
-        store[NAMES].remove(index, make_name_key("policy", policy.name))
+        store[NAMES].remove(index, make_name_index_key("policy", policy.name))
         return True
 
 
@@ -248,7 +248,7 @@ class RemoveRole(Command[bool], frozen=True, tag="acl-role-removed"):
         if role is None:
             return False
         store[ROLES].remove(index, role.id)
-        store[NAMES].remove(index, make_name_key("role", role.name))
+        store[NAMES].remove(index, make_name_index_key("role", role.name))
         return True
 
 

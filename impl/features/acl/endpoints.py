@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple, cast
 
 from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.acl.policy import Access
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import RequestFailed
 
@@ -83,12 +83,12 @@ def add_acl_check_to_route(path: str, route: Route) -> Route:
     if need is None:
         return route
 
-    async def require_permission(exchange: Exchange) -> None:
+    async def require_permission(exchange: HttpExchange) -> None:
         """Raise PermissionDenied or RequestFailed unless the request's token has the permission."""
         name = "" if need.resource == "operator" else exchange.agent.config.node_name
         (await exchange.resolve_token()).require_access(need.access, need.resource, name)
 
-    async def handle_if_authorized(exchange: Exchange) -> Response:
+    async def handle_if_authorized(exchange: HttpExchange) -> Response:
         if not exchange.agent.config.acl.enabled:
             return await route.handler(exchange)
         await require_permission(exchange)
@@ -103,7 +103,7 @@ def add_acl_check_to_route(path: str, route: Route) -> Route:
 
 
 async def _stream_while_authorized(
-    require_permission: Callable[[], Awaitable[None]], exchange: Exchange, stream: AsyncIterator[bytes]
+    require_permission: Callable[[], Awaitable[None]], exchange: HttpExchange, stream: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield the pieces of a streaming response for as long as the caller is authorized.
 

@@ -70,7 +70,7 @@ def _make_permission_check(
     return check_permission
 
 
-def _get_kv_key_of_request(request: Any) -> str:
+def _get_kv_key(request: Any) -> str:
     key: str = request.key
     return key
 
@@ -254,7 +254,7 @@ _READS_OPERATOR, _WRITES_OPERATOR = (
     _make_permission_check(WRITE, "operator"),
 )
 _READS_ACL, _WRITES_ACL = _make_permission_check(READ, "acl"), _make_permission_check(WRITE, "acl")
-_WRITES_KEY = _make_permission_check(WRITE, "key", _get_kv_key_of_request)
+_WRITES_KEY = _make_permission_check(WRITE, "key", _get_kv_key)
 
 
 def _authorize_keyring_operation(request: keyring.KeyringOperation, context: AclContext) -> None:
@@ -281,7 +281,7 @@ OPEN = frozenset(
 """The requests that need no permission, and not even a valid token."""
 
 PERMISSIONS: Mapping[type[Any], Permission] = {
-    kv.Get: _make_permission_check(READ, "key", _get_kv_key_of_request),
+    kv.Get: _make_permission_check(READ, "key", _get_kv_key),
     kv.List: _authorize_kv_listing,
     kv.ListKeys: _authorize_kv_listing,
     kv.Set: _WRITES_KEY,

@@ -44,7 +44,7 @@ def _omit_empty_fields(json_object: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in json_object.items() if value}
 
 
-def _join_identities_for_hash(holder: Token | Role) -> str:
+def _serialize_identities(holder: Token | Role) -> str:
     services = "".join("".join((one.service, *one.datacenters)) for one in holder.services)
     return services + "".join(one.node + one.datacenter for one in holder.nodes)
 
@@ -53,7 +53,7 @@ def token_to_json(view: TokenView) -> dict[str, Any]:
     token = view.token
     where = "local" if token.local else "global"
     hashed = _compute_acl_object_hash(
-        token.description, where, *token.policies, *token.roles, _join_identities_for_hash(token)
+        token.description, where, *token.policies, *token.roles, _serialize_identities(token)
     )
     expires = {"ExpirationTime": format_time(token.expires_ns)} if token.expires_ns else {}
     return {
@@ -105,7 +105,7 @@ def role_to_json(view: RoleView) -> dict[str, Any]:
         **_omit_empty_fields({"Policies": _links_to_json(role.policies, view.policies)}),
         **_identities_to_json(role),
         "Hash": _compute_acl_object_hash(
-            role.name, role.description, *role.policies, _join_identities_for_hash(role)
+            role.name, role.description, *role.policies, _serialize_identities(role)
         ),
         "CreateIndex": role.create_index,
         "ModifyIndex": role.modify_index,

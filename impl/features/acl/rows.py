@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.impl.features import integrity
 from splitbrain.impl.features.catalog import SecondaryIndexRow
-from splitbrain.impl.state import Schema, Store
+from splitbrain.impl.state import Store, TableSchema
 
 MANAGEMENT_ID = "00000000-0000-0000-0000-000000000001"
 """The id of the built-in global-management policy, which allows everything."""
@@ -137,19 +137,19 @@ class BootstrapRecord(msgspec.Struct, frozen=True, array_like=True):
     index: int
 
 
-TOKENS = Schema("acl-tokens", Token, attrgetter("accessor"))
-SECRETS = Schema("acl-secrets", SecondaryIndexRow, attrgetter("key"), watched=False)
+TOKENS = TableSchema("acl-tokens", Token, attrgetter("accessor"))
+SECRETS = TableSchema("acl-secrets", SecondaryIndexRow, attrgetter("key"), watched=False)
 """A token's accessor id, by its secret."""
-POLICIES = Schema("acl-policies", Policy, attrgetter("id"))
-ROLES = Schema("acl-roles", Role, attrgetter("id"))
-NAMES = Schema("acl-names", SecondaryIndexRow, attrgetter("key"))
-"""The id of a policy or a role, by its name (`make_name_key`)."""
-BOOTSTRAP = Schema("acl-bootstrap", BootstrapRecord, lambda row: "", watched=False)
+POLICIES = TableSchema("acl-policies", Policy, attrgetter("id"))
+ROLES = TableSchema("acl-roles", Role, attrgetter("id"))
+NAMES = TableSchema("acl-names", SecondaryIndexRow, attrgetter("key"))
+"""The id of a policy or a role, by its name (`make_name_index_key`)."""
+BOOTSTRAP = TableSchema("acl-bootstrap", BootstrapRecord, lambda row: "", watched=False)
 
 TABLES = (TOKENS, SECRETS, POLICIES, ROLES, NAMES, BOOTSTRAP)
 
 
-def make_name_key(kind: str, name: str) -> str:
+def make_name_index_key(kind: str, name: str) -> str:
     """Return the key of a policy or role in the index of names: `kind`, a slash, and the lowercase name.
 
     For example, the policy "Admin" has the key "policy/admin".
@@ -163,12 +163,12 @@ def find_token_by_secret(store: Store, secret: str) -> Token | None:
 
 
 def find_policy_by_name(store: Store, name: str) -> Policy | None:
-    named = store[NAMES].get(make_name_key("policy", name))
+    named = store[NAMES].get(make_name_index_key("policy", name))
     return None if named is None else store[POLICIES].get(named.name)
 
 
 def find_role_by_name(store: Store, name: str) -> Role | None:
-    named = store[NAMES].get(make_name_key("role", name))
+    named = store[NAMES].get(make_name_index_key("role", name))
     return None if named is None else store[ROLES].get(named.name)
 
 
@@ -207,12 +207,16 @@ def build_role_view(store: Store, role: Role) -> RoleView:
 def _compute_expected_secondary_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
     yield SECRETS, [SecondaryIndexRow(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
     policies = [
-        SecondaryIndexRow(make_name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()
+        SecondaryIndexRow(make_name_index_key("policy", one.name), one.id)
+        for one in rows_of(POLICIES).values()
     ]
     yield (
         NAMES,
         policies
-        + [SecondaryIndexRow(make_name_key("role", one.name), one.id) for one in rows_of(ROLES).values()],
+        + [
+            SecondaryIndexRow(make_name_index_key("role", one.name), one.id)
+            for one in rows_of(ROLES).values()
+        ],
     )
 
 

@@ -58,7 +58,7 @@ Filtered = tuple[Any, bool]
 """A filtered result, and whether anything was removed from it."""
 
 
-def _filter_rows(rows: Sequence[Row], is_visible: Callable[[Row], bool]) -> tuple[list[Row], bool]:
+def _filter_visible_rows(rows: Sequence[Row], is_visible: Callable[[Row], bool]) -> tuple[list[Row], bool]:
     left = [row for row in rows if is_visible(row)]
     return left, len(left) < len(rows)
 
@@ -80,7 +80,7 @@ def _make_single_result_filter(
 
 def _make_list_filter(can_read: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     def filter_result(result: Any, context: AclContext) -> Filtered:
-        left, filtered = _filter_rows(result, lambda row: can_read(context.authority, row))
+        left, filtered = _filter_visible_rows(result, lambda row: can_read(context.authority, row))
         return (tuple(left) if isinstance(result, tuple) else left), filtered
 
     return filter_result
@@ -133,8 +133,8 @@ def _filter_node_services(result: NodeWithServicesAndChecks | None, context: Acl
     def can_read_service(one: Service) -> bool:
         return context.authority.is_allowed(READ, "service", one.name)
 
-    services, fewer_services = _filter_rows(result.services, can_read_service)
-    checks, fewer_checks = _filter_rows(
+    services, fewer_services = _filter_visible_rows(result.services, can_read_service)
+    checks, fewer_checks = _filter_visible_rows(
         result.checks, lambda check: _can_read_check(context.authority, check)
     )
     return NodeWithServicesAndChecks(
@@ -142,7 +142,7 @@ def _filter_node_services(result: NodeWithServicesAndChecks | None, context: Acl
     ), fewer_services or fewer_checks
 
 
-def _hide_address_owner_unless_readable(result: AddressOwner | None, context: AclContext) -> Filtered:
+def _filter_address_owner(result: AddressOwner | None, context: AclContext) -> Filtered:
     hidden = result is not None and not context.authority.is_allowed(READ, result.kind, result.name)
     return (None if hidden else result), hidden
 
@@ -150,7 +150,7 @@ def _hide_address_owner_unless_readable(result: AddressOwner | None, context: Ac
 # --- Transactions
 
 
-def filter_transaction_outcome(result: txn.TransactionResult, context: AclContext) -> Filtered:
+def filter_transaction_result(result: txn.TransactionResult, context: AclContext) -> Filtered:
     """Return a transaction's result without the keys and catalog rows that the caller may not read.
 
     Also return whether anything was removed.
@@ -166,7 +166,7 @@ def filter_transaction_outcome(result: txn.TransactionResult, context: AclContex
     return msgspec.structs.replace(result, pairs=pairs, rows=rows), filtered
 
 
-def _can_read_txn_row(authority: Authorizer, row: txn.CatalogResult) -> bool:
+def _can_read_txn_row(authority: Authorizer, row: txn.CatalogOperationResult) -> bool:
     if row.node is not None:
         return _can_read_node(authority, row.node)
     if row.service is not None:
@@ -208,7 +208,9 @@ def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContex
     if context.authority.is_allowed(WRITE, "acl"):
         return result, False
     named = [one for one in result if is_named_query_or_template(one)]
-    left, filtered = _filter_rows(named, lambda one: context.authority.is_allowed(READ, "query", one.name))
+    left, filtered = _filter_visible_rows(
+        named, lambda one: context.authority.is_allowed(READ, "query", one.name)
+    )
     return [_redact_prepared_query_token(one, context) for one in left], filtered
 
 
@@ -241,13 +243,13 @@ def _return_unfiltered(result: Any, context: AclContext) -> Filtered:
 FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     kv.Get: _return_unfiltered,
     kv.List: _make_list_filter(_can_read_kv_pair),
-    txn.ReadOnlyTransaction: filter_transaction_outcome,
+    txn.ReadOnlyTransaction: filter_transaction_result,
     ListNodes: _make_list_filter(_can_read_node),
     ListServices: _filter_services,
     catalog.ListInstances: _make_list_filter(_can_read_instance),
     ListMeshEndpoints: _make_list_filter(_can_read_instance),
     catalog.GetNodeWithServicesAndChecks: _filter_node_services,
-    catalog.FindAddressOwner: _hide_address_owner_unless_readable,
+    catalog.FindAddressOwner: _filter_address_owner,
     health.ListChecksInState: _make_list_filter(_can_read_check),
     coordinate.GetCoordinate: _return_unfiltered,
     coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
@@ -276,8 +278,8 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
 
 
 def _list_visible_keys(query: kv.ListKeys, context: AclContext) -> tuple[int, list[str], bool]:
-    index, pairs = kv.get_index_and_pairs_with_prefix(context.store, query.prefix)
-    left, filtered = _filter_rows(pairs, lambda pair: _can_read_kv_pair(context.authority, pair))
+    index, pairs = kv.list_pairs_with_index(context.store, query.prefix)
+    left, filtered = _filter_visible_rows(pairs, lambda pair: _can_read_kv_pair(context.authority, pair))
     return (
         index,
         kv.truncate_keys_at_separator([pair.key for pair in left], query.prefix, query.separator),
@@ -306,7 +308,7 @@ def _execute_and_filter_remote_query(
 def _filter_instances(
     found: Sequence[ServiceInstance], limit: int, context: AclContext
 ) -> tuple[tuple[ServiceInstance, ...], bool]:
-    left, filtered = _filter_rows(found, lambda one: _can_read_instance(context.authority, one))
+    left, filtered = _filter_visible_rows(found, lambda one: _can_read_instance(context.authority, one))
     return tuple(left[:limit] if limit > 0 else left), filtered
 
 

@@ -73,7 +73,7 @@ def _mark_node_changed(store: Store, index: int, node: str) -> None:
     )
 
 
-def _forget_last_change_index(store: Store, index: int, key: str) -> None:
+def _delete_last_change_index(store: Store, index: int, key: str) -> None:
     """Delete the `LastChangeIndex` row `key` of a node or service that was removed from the catalog.
 
     Queries for any removed node or service report the index in one shared row, `GONE`. Set that row to
@@ -223,7 +223,7 @@ def _remove_service_row(store: Store, index: int, old: Service) -> None:
     if store[SERVICES].list_rows_with_prefix(make_composite_key(name, "")):
         _record_last_change_index(store, index, f"service/{name}")
     else:
-        _forget_last_change_index(store, index, f"service/{name}")
+        _delete_last_change_index(store, index, f"service/{name}")
 
 
 def remove_node(store: Store, index: int, name: str) -> None:
@@ -241,7 +241,7 @@ def remove_node(store: Store, index: int, name: str) -> None:
     _record_last_change_index(store, index, ALL_NODES)
     if store[VERSIONS].get(f"all/{name.lower()}") is not None:
         store[VERSIONS].remove(index, f"all/{name.lower()}")
-    _forget_last_change_index(store, index, f"node/{name.lower()}")
+    _delete_last_change_index(store, index, f"node/{name.lower()}")
     for follow in NODE_REMOVED_HOOKS:
         follow(store, index, name)
 

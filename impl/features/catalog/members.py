@@ -61,7 +61,7 @@ async def sync_catalog_with_gossip(leader: LeaderContext) -> None:
             unsure = [(name, member) for name, member in members.items() if known.get(name) != member]
         wanted: dict[str, Command[Any]] = {}
         for number, (name, member) in enumerate(unsure, 1):
-            change = make_reconcile_command(leader.store, member)
+            change = make_catalog_sync_command(leader.store, member)
             if change is None:
                 known[name] = member
             else:
@@ -104,7 +104,7 @@ def _find_nodes_missing_from_gossip(
     }
 
 
-def make_reconcile_command(store: Store, member: Member) -> Command[Any] | None:
+def make_catalog_sync_command(store: Store, member: Member) -> Command[Any] | None:
     """Return the command that updates the catalog to match a gossip member's status, or None if the catalog
     is up to date."""
     node = store[NODES].get(member.name.lower())

@@ -60,11 +60,13 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
         if self.node_meta:
             return max(
                 get_last_change_index(store, ALL_SERVICES), get_last_change_index(store, ALL_NODES)
-            ), self._compute_result(store)
+            ), self._collect_tags_by_service(store)
         index = get_last_change_index(store, ALL_SERVICES)
-        return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._compute_result(store))
+        return index, store.result_cache.get_or_compute(
+            ALL_SERVICES, index, lambda: self._collect_tags_by_service(store)
+        )
 
-    def _compute_result(self, store: Store) -> dict[str, list[str]]:
+    def _collect_tags_by_service(self, store: Store) -> dict[str, list[str]]:
         found: dict[str, dict[str, None]] = {}
         for one in store[SERVICES]:
             if not self.node_meta or _matches_node_meta(store[NODES].get(one.node.lower()), self.node_meta):
@@ -84,9 +86,9 @@ class ListInstances(Query[tuple[ServiceInstance, ...]], frozen=True, tag="Health
     def execute(self, store: Store) -> tuple[int, tuple[ServiceInstance, ...]]:
         name = f"service/{self.name.lower()}"
         index = get_last_change_index(store, name)
-        return index, store.result_cache.get(name, index, lambda: self._compute_result(store))
+        return index, store.result_cache.get_or_compute(name, index, lambda: self._collect_instances(store))
 
-    def _compute_result(self, store: Store) -> tuple[ServiceInstance, ...]:
+    def _collect_instances(self, store: Store) -> tuple[ServiceInstance, ...]:
         found = store[SERVICES].list_rows_with_prefix(make_composite_key(self.name.lower(), ""))
         return tuple(
             _join_service_with_node_and_checks(store, one) for one in found

@@ -10,7 +10,7 @@ import msgspec
 from splitbrain.impl.features.catalog.changes import Deregister, InvalidChange, Register
 from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route
+from splitbrain.impl.http.exchange import HttpExchange, Route
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.records import CRITICAL, Address, Check, Service
 from splitbrain.impl.requests import RequestFailed
@@ -201,7 +201,7 @@ def _is_uuid(text: str) -> bool:
         return False
 
 
-async def _handle_register(exchange: Exchange) -> Response:
+async def _handle_register(exchange: HttpExchange) -> Response:
     given = await body.read_json_body(exchange, RegistrationBody)
     try:
         failure = await exchange.apply_command(given.to_command(), given.datacenter)
@@ -212,7 +212,7 @@ async def _handle_register(exchange: Exchange) -> Response:
     return exchange.respond_with_json(True)
 
 
-async def _handle_deregister(exchange: Exchange) -> Response:
+async def _handle_deregister(exchange: HttpExchange) -> Response:
     given = await body.read_json_body(exchange, DeregistrationBody)
     if not given.node:
         raise RequestFailed("Must provide node")

@@ -18,14 +18,14 @@ from splitbrain.impl.features.catalog.queries import (
 )
 from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.features.near import sort_by_distance
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Check, Service
 from splitbrain.impl.requests import Reply
 
 
-def node_to_json(exchange: Exchange, node: Node) -> dict[str, Any]:
+def node_to_json(exchange: HttpExchange, node: Node) -> dict[str, Any]:
     return {
         "ID": node.id,
         "Node": node.name,
@@ -86,7 +86,7 @@ def check_to_json(one: Check) -> dict[str, Any]:
 
 
 def make_caching_instance_encoder(
-    exchange: Exchange, to_json: Callable[[Exchange, ServiceInstance], Mapping[str, Any]]
+    exchange: HttpExchange, to_json: Callable[[HttpExchange, ServiceInstance], Mapping[str, Any]]
 ) -> Callable[[ServiceInstance], msgspec.Raw]:
     """Return a function that encodes a service instance as JSON, and caches the result.
 
@@ -103,7 +103,7 @@ def make_caching_instance_encoder(
     return encode
 
 
-def _instance_to_flat_json(exchange: Exchange, instance: ServiceInstance) -> dict[str, Any]:
+def _instance_to_flat_json(exchange: HttpExchange, instance: ServiceInstance) -> dict[str, Any]:
     """Return an instance in the format of /v1/catalog/service/: the node and the service in one object."""
     node, one = instance.node, instance.service
     return {
@@ -131,14 +131,14 @@ def _instance_to_flat_json(exchange: Exchange, instance: ServiceInstance) -> dic
     }
 
 
-def parse_node_meta(exchange: Exchange) -> dict[str, str]:
+def parse_node_meta(exchange: HttpExchange) -> dict[str, str]:
     """Parse the `?node-meta=key:value` parameters."""
     wanted = (encode.partition(":") for encode in exchange.get_parameter_values("node-meta"))
     return {name: value for name, _, value in wanted}
 
 
 async def filter_and_sort_instances(
-    exchange: Exchange, instances: Sequence[ServiceInstance]
+    exchange: HttpExchange, instances: Sequence[ServiceInstance]
 ) -> Sequence[ServiceInstance]:
     """Filter instances by `?tag` and `?node-meta`, and sort them by `?near`."""
     meta, tags = parse_node_meta(exchange), {tag.lower() for tag in exchange.get_parameter_values("tag")}
@@ -151,7 +151,7 @@ async def filter_and_sort_instances(
     return await sort_by_distance(exchange, instances, attrgetter("node.name"))
 
 
-async def _list_nodes(exchange: Exchange) -> Response:
+async def _list_nodes(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(ListNodes())
     meta = parse_node_meta(exchange)
     wanted = [node for node in reply.result if node.meta.items() >= meta.items()]
@@ -161,31 +161,33 @@ async def _list_nodes(exchange: Exchange) -> Response:
     )
 
 
-async def _list_services(exchange: Exchange) -> Response:
+async def _list_services(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(ListServices(parse_node_meta(exchange)))
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
-async def _list_instances(exchange: Exchange) -> Response:
+async def _list_instances(exchange: HttpExchange) -> Response:
     return await _respond_with_instances(
         exchange, await exchange.send_request(ListInstances(parse_name_from_path(exchange, "service")))
     )
 
 
-async def _list_mesh_endpoints(exchange: Exchange) -> Response:
+async def _list_mesh_endpoints(exchange: HttpExchange) -> Response:
     return await _respond_with_instances(
         exchange, await exchange.send_request(ListMeshEndpoints(parse_name_from_path(exchange, "service")))
     )
 
 
-async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[ServiceInstance, ...]]) -> Response:
+async def _respond_with_instances(
+    exchange: HttpExchange, reply: Reply[tuple[ServiceInstance, ...]]
+) -> Response:
     chosen = await filter_and_sort_instances(exchange, reply.result)
     return await exchange.respond_with_filtered_list(
         chosen, make_caching_instance_encoder(exchange, _instance_to_flat_json), *make_query_headers(reply)
     )
 
 
-async def _get_node(exchange: Exchange) -> Response:
+async def _get_node(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
@@ -198,7 +200,7 @@ async def _get_node(exchange: Exchange) -> Response:
     )
 
 
-async def _list_node_services(exchange: Exchange) -> Response:
+async def _list_node_services(exchange: HttpExchange) -> Response:
     reply = await exchange.send_request(GetNodeWithServicesAndChecks(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
@@ -208,10 +210,10 @@ async def _list_node_services(exchange: Exchange) -> Response:
     return exchange.respond_with_json(shown, *make_query_headers(reply))
 
 
-def parse_name_from_path(exchange: Exchange, what: str) -> str:
+def parse_name_from_path(exchange: HttpExchange, what: str) -> str:
     """Return the node or service name in the request's path. Raises HttpError 400 if it is missing or
     invalid."""
-    name = parse_key(exchange.path)
+    name = decode_url_path(exchange.path)
     if not name:
         raise HttpError(400, f"Missing {what} name")
     if "\0" in name:  # NUL separates the parts of a row's key

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.records import Check, Service
-from splitbrain.impl.state import Schema, Store
+from splitbrain.impl.state import Store, TableSchema
 
 MEMBER_CHECK = "serfHealth"
 """The id of the check that reflects a node's gossip status."""
@@ -67,25 +67,25 @@ def make_composite_key(*parts: str) -> str:
     return "\0".join(parts)
 
 
-NODES = Schema("nodes", Node, lambda node: node.name.lower(), watched=False)
-NODE_IDS = Schema("node-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
-SERVICES = Schema(
+NODES = TableSchema("nodes", Node, lambda node: node.name.lower(), watched=False)
+NODE_IDS = TableSchema("node-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
+SERVICES = TableSchema(
     "services",
     Service,
     lambda one: make_composite_key(one.name.lower(), one.node.lower(), one.id.lower()),
     watched=False,
 )
-SERVICE_IDS = Schema("service-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
+SERVICE_IDS = TableSchema("service-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
 """A service's name, by its node and its id."""
-CHECKS = Schema(
+CHECKS = TableSchema(
     "checks",
     Check,
     lambda one: make_composite_key(one.node.lower(), one.service_id.lower(), one.id.lower()),
     watched=False,
 )
-CHECK_IDS = Schema("check-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
+CHECK_IDS = TableSchema("check-ids", SecondaryIndexRow, attrgetter("key"), watched=False)
 """The id of a check's service, by the check's node and id."""
-VERSIONS = Schema("catalog-versions", LastChangeIndex, attrgetter("key"))
+VERSIONS = TableSchema("catalog-versions", LastChangeIndex, attrgetter("key"))
 
 ALL_NODES, ALL_SERVICES, ALL_CHECKS, GONE = "nodes", "services", "checks", "gone"
 """Keys in `VERSIONS`: one for each list, and `GONE` for the last removal of a node or service."""

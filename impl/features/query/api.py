@@ -24,15 +24,15 @@ from splitbrain.impl.features.query.rows import (
     find_validation_error,
 )
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
-from splitbrain.impl.http.parameters import parse_key
+from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
+from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import RequestFailed
 
 NOT_FOUND = "Query not found"
 
 
-async def _list_or_create_queries(exchange: Exchange) -> Response:
+async def _list_or_create_queries(exchange: HttpExchange) -> Response:
     if exchange.method == "GET":
         reply = await exchange.send_request(ListPreparedQueries())
         return await exchange.respond_with_list(reply.result, lambda query: query, *make_query_headers(reply))
@@ -44,19 +44,19 @@ async def _list_or_create_queries(exchange: Exchange) -> Response:
     return exchange.respond_with_json({"ID": query.id})
 
 
-async def _store_query(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
+async def _store_query(exchange: HttpExchange, query: PreparedQuery, *, is_new: bool) -> None:
     failure = find_validation_error(query) or await exchange.apply_command(PutPreparedQuery(query, is_new))
     if failure:
         raise RequestFailed(failure)
 
 
-async def _handle_query_request(exchange: Exchange) -> Response:
+async def _handle_query_request(exchange: HttpExchange) -> Response:
     for ending, handler in ((b"/execute", _execute_query), (b"/explain", _explain_query)):
         if exchange.path.endswith(ending):
             if exchange.method != "GET":
                 raise HttpError(405, f"method {exchange.method} not allowed", (b"allow", b"GET"))
-            return await handler(exchange, parse_key(exchange.path.removesuffix(ending)))
-    id_ = parse_key(exchange.path).lower()
+            return await handler(exchange, decode_url_path(exchange.path.removesuffix(ending)))
+    id_ = decode_url_path(exchange.path).lower()
     if len(id_) != 36:  # probably a name instead of an id
         raise RequestFailed("failed prepared query lookup: index error: UUID must be 36 characters")
     if exchange.method == "GET":
@@ -72,14 +72,14 @@ async def _handle_query_request(exchange: Exchange) -> Response:
     return Response(200)
 
 
-async def _explain_query(exchange: Exchange, name: str) -> Response:
+async def _explain_query(exchange: HttpExchange, name: str) -> Response:
     reply = await exchange.send_request(ResolvePreparedQuery(name), non_blocking=True)
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
     return exchange.respond_with_json({"Query": reply.result}, *make_query_headers(reply))
 
 
-async def _execute_query(exchange: Exchange, name: str) -> Response:
+async def _execute_query(exchange: HttpExchange, name: str) -> Response:
     agent, parameters = exchange.agent, exchange.parameters
     if parameters.get("connect", "false").lower() not in ("", "0", "f", "false"):
         raise HttpError(400, "?connect: there is no service mesh")
@@ -98,7 +98,7 @@ async def _execute_query(exchange: Exchange, name: str) -> Response:
     return exchange.respond_with_json(_result_to_json(exchange, reply.result), *make_query_headers(reply))
 
 
-def _get_client_address(exchange: Exchange) -> str:
+def _get_client_address(exchange: HttpExchange) -> str:
     """Return the HTTP client's IP address.
 
     This is the first address in the X-Forwarded-For header. If that is missing or invalid, it is the remote
@@ -112,7 +112,7 @@ def _get_client_address(exchange: Exchange) -> str:
         return exchange.client
 
 
-def _result_to_json(exchange: Exchange, found: ExecutionResult) -> dict[str, Any]:
+def _result_to_json(exchange: HttpExchange, found: ExecutionResult) -> dict[str, Any]:
     def instance_to_json(one: ServiceInstance) -> dict[str, Any]:
         return {
             "Node": {**catalog.node_to_json(exchange, one.node), "Datacenter": found.datacenter},

@@ -14,7 +14,7 @@ from splitbrain.impl.features.query import templates
 from splitbrain.impl.features.query.templates import Template
 from splitbrain.impl.features.sessions import SESSIONS, Session
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.state import Command, Query, Schema, Store
+from splitbrain.impl.state import Command, Query, Store, TableSchema
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
@@ -91,12 +91,12 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
         return msgspec.structs.replace(self, service=service)
 
 
-QUERIES = Schema("prepared-queries", PreparedQuery, attrgetter("id"))
-KEYS = Schema("prepared-query-keys", SecondaryIndexRow, attrgetter("key"), watched=False)
+QUERIES = TableSchema("prepared-queries", PreparedQuery, attrgetter("id"))
+KEYS = TableSchema("prepared-query-keys", SecondaryIndexRow, attrgetter("key"), watched=False)
 """The index of query ids by name, by template prefix, and by session."""
 
 
-def _make_name_key(name: str) -> str:
+def _make_name_index_key(name: str) -> str:
     return f"name/{name.lower()}"
 
 
@@ -105,7 +105,7 @@ def _make_template_prefix_key(name: str) -> str:
 
 
 def list_secondary_index_keys(query: PreparedQuery) -> list[str]:
-    keys = [_make_name_key(query.name)] if query.name else []
+    keys = [_make_name_index_key(query.name)] if query.name else []
     keys += [_make_template_prefix_key(query.name)] if query.template.type else []
     return [*keys, *([f"session/{query.session}/{query.id}"] if query.session else [])]
 
@@ -124,7 +124,7 @@ def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
         return query
     longest = min(len(name), NAME_MAX)
     keys = [
-        _make_name_key(name),
+        _make_name_index_key(name),
         *(_make_template_prefix_key(name[:length]) for length in range(longest, -1, -1)),
     ]
     found = next((row for key in keys if (row := store[KEYS].get(key)) is not None), None)
@@ -221,7 +221,7 @@ def _find_conflict_error(store: Store, query: PreparedQuery) -> str:
         other = store[KEYS].get(key)
         return other is not None and other.name != query.id
 
-    if query.name and is_used_by_other_query(_make_name_key(query.name)):
+    if query.name and is_used_by_other_query(_make_name_index_key(query.name)):
         return f"name '{query.name}' aliases an existing query name"
     if not query.name and query.template.type and is_used_by_other_query(_make_template_prefix_key("")):
         return "a query template with an empty name already exists"

@@ -199,7 +199,7 @@ class GossipInvariants:
             if belief is not None and not self._may_have_forgotten_member(core, belief, core.now_ns):
                 self._check_incarnation_not_decreased(core, belief, member)
                 belief.incarnation = member.incarnation
-            self._check_incarnation_came_from_member(core, member)
+            self._check_incarnation_not_invented(core, member)
 
     # ---- Changes
 
@@ -218,7 +218,7 @@ class GossipInvariants:
         if change == "reaped":
             reported_states.pop(member.name, None)
             return
-        self._check_incarnation_came_from_member(core, member)
+        self._check_incarnation_not_invented(core, member)
         if before is not None:
             self._check_member_change(core, before, effect)
         elif change != "joined":
@@ -289,7 +289,7 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _check_incarnation_came_from_member(self, core: Gossip, member: Member) -> None:
+    def _check_incarnation_not_invented(self, core: Gossip, member: Member) -> None:
         highest = self._highest.get(member.name)
         if highest is not None and member.incarnation > highest:
             raise self._record_violation(

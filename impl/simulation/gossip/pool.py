@@ -108,7 +108,7 @@ class Pool(metaclass=KeepsOldNames):
             self.start(name, {"role": "test"}, core)
         for name in names[1:]:
             self.join(name, names[0])
-        self.run_until(self.do_all_agents_agree, 120 * SECOND)
+        self.run_until(self.is_membership_converged, 120 * SECOND)
         return names
 
     def start_agents_already_joined(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
@@ -214,7 +214,7 @@ class Pool(metaclass=KeepsOldNames):
             if observer != name
         )
 
-    def do_all_agents_agree(self) -> bool:
+    def is_membership_converged(self) -> bool:
         """Return whether every live agent sees every live agent as alive and not suspect."""
         live = self.list_live_agents()
         return all(

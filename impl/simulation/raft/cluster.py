@@ -333,7 +333,7 @@ class Cluster:
                 self._queue_committed_entries(server, effects)
             for request, index in effects.reads:
                 self.reached["reads"] += 1
-                self.invariants.check_read(server.id, server.reads.pop(request), index)
+                self.invariants.check_read_not_stale(server.id, server.reads.pop(request), index)
             for request in effects.reads_failed:
                 del server.reads[request]
         if len(self.invariants.leaders) != self._leaders:

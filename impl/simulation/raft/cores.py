@@ -48,7 +48,7 @@ def make_follower(
     return core(name, config, restored, Random(name), 0)
 
 
-def make_candidate(raft: Raft) -> int:
+def promote_to_candidate(raft: Raft) -> int:
     """Make `raft` a candidate by expiring its election timer and granting its pre-votes. Return the time at
     which the timer expired.
 
@@ -62,13 +62,13 @@ def make_candidate(raft: Raft) -> int:
     return now_ns
 
 
-def make_leader(raft: Raft) -> int:
+def promote_to_leader(raft: Raft) -> int:
     """Make `raft` the leader by granting it all votes, and return the time of the election.
 
     Its first AppendEntries messages and its unsynced no-op entry stay queued until the caller calls
     `take_effects`.
     """
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     drain_messages(raft)
     for voter in raft.configuration.voters:
         if raft.role is Role.CANDIDATE and voter != raft.id:

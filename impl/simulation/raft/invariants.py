@@ -49,7 +49,7 @@ In both cases, also report these if they are available:
 
     invariants.check_state_digest(id, index, digest)    the digest of the state after that entry
     asked = invariants.committed_index                  when a read is requested; and when it is confirmed:
-    invariants.check_read(id, asked, index)
+    invariants.check_read_not_stale(id, asked, index)
 
 Each call may raise PropertyViolated, which names the invariant, the servers and the index. The core's caller
 might catch that exception with its other errors, so the first one is also stored in `violation`. Given a
@@ -308,7 +308,7 @@ class RaftInvariants:
                 found=digest,
             )
 
-    def check_read(self, server: ServerId, asked: int, index: int) -> None:
+    def check_read_not_stale(self, server: ServerId, asked: int, index: int) -> None:
         """Check that a linearizable read is not stale: its read index `index` must be at least `asked`,
         the cluster's commit index when the read was requested."""
         if index < asked:
@@ -498,9 +498,9 @@ class RaftInvariants:
             server.is_transferring = False
             self._check_election(server, core)
         elif core.term < self._latest_term:
-            self._check_lease(core)
+            self._check_old_leader_lease_expired(core)
         server.is_transferring = core.transfer_target is not None
-        self._check_lease_reads(core)
+        self._check_lease_holder_caught_up(core)
         for progress in core.progress.values():
             if progress.match_index != server.matches.get(progress.id, 0):
                 server.matches[progress.id] = progress.match_index
@@ -530,7 +530,7 @@ class RaftInvariants:
             self._latest_term = term
             for other in self._servers.values():
                 if other.leads_term and other.leads_term < term:
-                    self._check_lease(other.core)
+                    self._check_old_leader_lease_expired(other.core)
 
     def _find_commit_index_before_term(self, term: int) -> int:
         """Return the last index committed by a leader of a term before `term`, or 0."""
@@ -560,7 +560,7 @@ class RaftInvariants:
                 found=term,
             )
 
-    def _check_lease(self, core: Raft) -> None:
+    def _check_old_leader_lease_expired(self, core: Raft) -> None:
         """Check that the deposed leader `core` no longer has a valid lease.
 
         Call this when `core` still considers itself leader, although another leader has been elected in a
@@ -580,7 +580,7 @@ class RaftInvariants:
                 found=self._latest_term,
             )
 
-    def _check_lease_reads(self, core: Raft) -> None:
+    def _check_lease_holder_caught_up(self, core: Raft) -> None:
         """Check that a leader with a valid lease has applied all entries committed before its term (the
         invariant "Lease Reads").
 

@@ -123,7 +123,10 @@ def test_a_promise_that_depends_on_a_hidden_setting_is_kept(tmp_path, monkeypatc
     directory, results = run(
         tmp_path, *words.split(), "--setting=fault=lose-writes", "--setting=cache_bypass=on"
     )
-    assert (results.outcome, store.read_test(directory).extra["cache_bypass"]) == ("allowed", "(hidden)")
+    assert (results.outcome, store.read_test_record(directory).extra["cache_bypass"]) == (
+        "allowed",
+        "(hidden)",
+    )
     assert_same_verdict(directory, capsys)
 
 
@@ -179,4 +182,4 @@ def test_a_run_of_each_format_keeps_its_verdict(sample, tmp_path, capsys) -> Non
 def test_a_newer_format_is_refused_with_the_remedy(tmp_path) -> None:
     (tmp_path / "test.json").write_text(json.dumps({"format": store.FORMAT + 1, "nodes": 5}))
     with pytest.raises(store.StoreError, match=r"format 3 is newer than 2.*upgrade"):
-        store.read_test(tmp_path)
+        store.read_test_record(tmp_path)

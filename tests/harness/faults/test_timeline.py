@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.faults.timeline import (
-    ClusterCondition,
+    ClusterFaultState,
     Fault,
     describe_target,
     find_last_heal_time_ns,
     has_fault_taken_effect,
-    list_cluster_conditions,
+    list_cluster_fault_states,
     list_injected_faults,
 )
 from splitbrain.harness.history import NEMESIS, History, Op
@@ -25,7 +25,7 @@ def history(*events: tuple[int, str, Any]) -> History:
 
 
 def test_conditions_last_from_a_completion_to_the_next_invocation() -> None:
-    assert list_cluster_conditions(
+    assert list_cluster_fault_states(
         history(
             (10, "start-partition", "halves"),
             (12, "start-partition", {"cut": [["n1", "n2"]]}),
@@ -37,16 +37,16 @@ def test_conditions_last_from_a_completion_to_the_next_invocation() -> None:
             (45, "stop-kill", {"nodes": ["n3"]}),
         )
     ) == [
-        ClusterCondition(0, 10),
-        ClusterCondition(12, 20, cut=frozenset({("n1", "n2")})),
-        ClusterCondition(23, 30, cut=frozenset({("n1", "n2")}), dead=frozenset({"n3"})),
-        ClusterCondition(31, 40, dead=frozenset({"n3"})),
-        ClusterCondition(45, 45),
+        ClusterFaultState(0, 10),
+        ClusterFaultState(12, 20, cut=frozenset({("n1", "n2")})),
+        ClusterFaultState(23, 30, cut=frozenset({("n1", "n2")}), dead=frozenset({"n3"})),
+        ClusterFaultState(31, 40, dead=frozenset({"n3"})),
+        ClusterFaultState(45, 45),
     ]
 
 
 def test_killing_a_paused_node_ends_its_pause() -> None:
-    last = list_cluster_conditions(
+    last = list_cluster_fault_states(
         history(
             (1, "start-pause", "one"),
             (2, "start-pause", {"nodes": ["n1"]}),
@@ -59,7 +59,7 @@ def test_killing_a_paused_node_ends_its_pause() -> None:
 
 def test_nothing_is_known_after_an_operation_that_did_not_complete() -> None:
     torn = history((1, "start-kill", "one"))
-    assert list_cluster_conditions(torn) == [ClusterCondition(0, 1)]
+    assert list_cluster_fault_states(torn) == [ClusterFaultState(0, 1)]
     assert find_last_heal_time_ns(torn) is None
 
 
@@ -77,9 +77,9 @@ def test_the_last_heal_is_when_everything_is_whole_for_good() -> None:
 
 
 def test_a_one_way_cut_keeps_two_nodes_in_one_component() -> None:
-    one_way = ClusterCondition(0, 1, cut=frozenset({("n1", "n2"), ("n1", "n3"), ("n2", "n3"), ("n3", "n2")}))
+    one_way = ClusterFaultState(0, 1, cut=frozenset({("n1", "n2"), ("n1", "n3"), ("n2", "n3"), ("n3", "n2")}))
     assert list(one_way.find_connected_components(NODES)) == [frozenset(NODES)]
-    both = ClusterCondition(0, 1, cut=frozenset({("n1", "n2"), ("n2", "n1")}), paused=frozenset({"n3"}))
+    both = ClusterFaultState(0, 1, cut=frozenset({("n1", "n2"), ("n2", "n1")}), paused=frozenset({"n3"}))
     assert list(both.find_connected_components(NODES)) == [frozenset({"n1"}), frozenset({"n2"})]
 
 
@@ -94,7 +94,7 @@ def test_traps_kill_who_leads_which_ends_its_pause() -> None:
         (7, "stop-crash-point", None),
         (8, "stop-crash-point", {"nodes": ["n2"]}),
     )
-    assert list_cluster_conditions(trapped)[-1].is_fault_free
+    assert list_cluster_fault_states(trapped)[-1].is_fault_free
     assert find_last_heal_time_ns(trapped) == 8
 
 
@@ -110,29 +110,29 @@ def test_who_died_in_a_trap_while_it_was_paused_is_not_paused_when_it_is_started
         (7, "stop-crash-point", None),
         (8, "stop-crash-point", {"nodes": ["n1"]}),
     )
-    assert list_cluster_conditions(trapped)[-1].is_fault_free
+    assert list_cluster_fault_states(trapped)[-1].is_fault_free
     assert find_last_heal_time_ns(trapped) == 8
 
 
 def test_while_packets_are_lost_nobody_knows_who_hears_whom() -> None:
     lossy = history((1, "start-network", {"links": "all", "lost": 0.5}), (2, "start-network", {"links": []}))
-    assert not list_cluster_conditions(lossy)[-1].is_fault_free
-    assert list(list_cluster_conditions(lossy)[0].find_connected_components(NODES)) == [frozenset(NODES)]
-    assert list(list_cluster_conditions(lossy)[-1].find_connected_components(NODES)) == []
+    assert not list_cluster_fault_states(lossy)[-1].is_fault_free
+    assert list(list_cluster_fault_states(lossy)[0].find_connected_components(NODES)) == [frozenset(NODES)]
+    assert list(list_cluster_fault_states(lossy)[-1].find_connected_components(NODES)) == []
 
 
 def test_a_stalled_disk_promises_nothing_until_it_is_restored() -> None:
     stalled = {"nodes": ["n1"], "condition": "stalled"}
     events = (1, "start-disk", ["one", "stalled"]), (2, "start-disk", stalled)
-    assert not list_cluster_conditions(history(*events))[-1].is_fault_free
+    assert not list_cluster_fault_states(history(*events))[-1].is_fault_free
     healed = history(*events, (3, "stop-disk", None), (4, "stop-disk", {"nodes": []}))
-    assert list_cluster_conditions(healed)[-1].is_fault_free
+    assert list_cluster_fault_states(healed)[-1].is_fault_free
 
 
 def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing() -> None:
     slow = {"nodes": ["n1"], "condition": "slow"}
     full = {"nodes": ["n1"], "condition": "full"}
-    assert list_cluster_conditions(history((1, "start-disk", ["one", "slow"]), (2, "start-disk", slow)))[
+    assert list_cluster_fault_states(history((1, "start-disk", ["one", "slow"]), (2, "start-disk", slow)))[
         -1
     ].is_fault_free
     assert (
@@ -221,7 +221,9 @@ def test_a_fault_ends_with_whatever_undoes_it() -> None:
         ("pause", 11, 20),
         ("kill", 21, 30),
     ]
-    assert [(one.begin_ns, one.end_ns) for one in list_cluster_conditions(both) if not one.is_fault_free] == [
+    assert [
+        (one.begin_ns, one.end_ns) for one in list_cluster_fault_states(both) if not one.is_fault_free
+    ] == [
         (11, 20),
         (21, 30),
     ]

@@ -74,7 +74,7 @@ def script(tmp_path, monkeypatch):
     """The outcomes of the next runs. Any further run is valid."""
     outcomes = []
     machines = SimpleNamespace(
-        count_slots=lambda: 1, start_worker=lambda job, output: Scripted(job, outcomes)
+        get_concurrency_limit=lambda: 1, start_worker=lambda job, output: Scripted(job, outcomes)
     )
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
@@ -175,7 +175,7 @@ def test_a_trial_that_the_budget_left_no_time_for_is_not_counted(script, tmp_pat
 
 def mark_killed(directory):
     """Change a hunt's record to what `kill -9` leaves between the first verdict and the end of its trial."""
-    with closing(record.RecordWriter(directory)) as writer:
+    with closing(record.NightRecordWriter(directory)) as writer:
         writer.record.finished, writer.record.entries[0].state = None, "running"
         writer.save()
 

@@ -11,7 +11,7 @@ from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.options import parse_options, resolve
-from splitbrain.harness.store import read_test
+from splitbrain.harness.store import read_test_record
 from tests.support.night_command import last
 
 SMALL = [
@@ -40,7 +40,7 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     assert "It repeated in 1 of 1 rerun." in printed
     run = Path("store", cause.example_run_directory)
     assert {"report.html", "history.jsonl", "scenario.json"} <= {path.name for path in run.iterdir()}
-    stored = read_test(run)
+    stored = read_test_record(run)
     again = resolve.build_spec(parse_options(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
     assert all(getattr(again, name) == getattr(stored, name) for name in again.__struct_fields__)
     for page in ("index.html", "summary.md"):

@@ -375,9 +375,7 @@ def list_drawn_speeds(space, experience=None):
 
 def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_trials(monkeypatch):
     monkeypatch.setattr("splitbrain.harness.workers.capacity.count_usable_cores", lambda: 4)
-    monkeypatch.setattr(
-        "splitbrain.harness.hunt.speed.explain_why_speedup_is_unsupported", lambda world: None
-    )
+    monkeypatch.setattr("splitbrain.harness.hunt.speed.explain_unsupported_speedup", lambda world: None)
     fixed = ["--world=netns", "--workload=register", "--nemesis=kill", "--rate=10", "--nodes=3"]
     assert build_trial_space(fixed).highest_speed == 1
     monkeypatch.setattr(Proconsul, "get_fault_duration_seconds", lambda self, options: 30.0)
@@ -392,7 +390,7 @@ def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_tri
     assert list_drawn_speeds(space, TrialStatistics([repeated] * 2)) == {1, 4}
 
     monkeypatch.setattr(
-        "splitbrain.harness.hunt.speed.explain_why_speedup_is_unsupported", lambda world: "no ptrace"
+        "splitbrain.harness.hunt.speed.explain_unsupported_speedup", lambda world: "no ptrace"
     )
     space = build_trial_space(fixed)
     assert (space.highest_speed, space.left_out["speed"]) == (1, "no ptrace")

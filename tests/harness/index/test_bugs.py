@@ -10,7 +10,7 @@ import pytest
 from splitbrain.harness.index import digests, nights, words
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
 from splitbrain.harness.index.digests import RunSummary
-from splitbrain.harness.index.nights import Night
+from splitbrain.harness.index.nights import NightRuns
 from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store import night as record
@@ -60,7 +60,7 @@ def test_two_bugs_come_in_the_third_night_and_one_is_fixed_in_the_fifth(six_nigh
     )
 
 
-def history(outcomes: str, workload: str = "set") -> list[Night]:
+def history(outcomes: str, workload: str = "set") -> list[NightRuns]:
     """A night for each letter: "x" shows a bug, "." does not, "?" came to no verdict."""
     found = []
     for number, letter in enumerate(outcomes):
@@ -70,11 +70,11 @@ def history(outcomes: str, workload: str = "set") -> list[Night]:
         run = RunSummary(run=f"set/{name}", night=name, system="s", world="w", workload=workload,
                          nemesis="kill", outcome=outcome, symptoms=symptoms,
                          version=f"1.{number}")  # fmt: skip
-        found.append(Night(name, [run]))
+        found.append(NightRuns(name, [run]))
     return found
 
 
-def lost(nights_: Sequence[Night]) -> Bug:
+def lost(nights_: Sequence[NightRuns]) -> Bug:
     [found] = [bug for bug in collect_bugs_with_status(nights_) if bug.symptom == LOST]
     return found
 
@@ -107,7 +107,7 @@ def test_a_fixed_bug_that_comes_again_is_back() -> None:
 def test_a_bug_is_not_fixed_and_back_within_one_night() -> None:
     name = "20260301T220000"
     runs = [msgspec.structs.replace(night.runs[0], night=name) for night in history("xxxx....x")]
-    found = lost([Night(name, runs)])
+    found = lost([NightRuns(name, runs)])
     assert (found.status, found.seen, found.tried) == ("new", 5, 9)
 
 
@@ -146,10 +146,12 @@ def test_a_cluster_that_did_not_come_up_is_forgotten_once_it_does() -> None:
     mistyped, tried_again = (night.runs[0] for night in history("?."))
     mistyped.outcome, mistyped.symptoms = "setup failed", ("The cluster did not come up",)
     tried_again.options = "--nodes=3"
-    assert [bug.status for bug in collect_bugs_with_status([Night(mistyped.night, [mistyped])])] == ["new"]
-    assert not collect_bugs_with_status([Night(mistyped.night, [mistyped, tried_again])])
+    assert [bug.status for bug in collect_bugs_with_status([NightRuns(mistyped.night, [mistyped])])] == [
+        "new"
+    ]
+    assert not collect_bugs_with_status([NightRuns(mistyped.night, [mistyped, tried_again])])
     tried_again.world = "docker"
-    assert collect_bugs_with_status([Night(mistyped.night, [mistyped, tried_again])])
+    assert collect_bugs_with_status([NightRuns(mistyped.night, [mistyped, tried_again])])
 
 
 # --- Which runs make a night -------------------------------------------------------------------------
@@ -206,7 +208,7 @@ def test_nothing_is_promised_of_what_has_not_run(
     assert words.build_headline(shown)[0] == word
     assert next(words.describe_plan_progress(shown)) == said
     assert shown.planned is not None
-    keeper = record.RecordWriter(nights.root / record.FOLDER / "20260302T220000", shown.planned)
+    keeper = record.NightRecordWriter(nights.root / record.FOLDER / "20260302T220000", shown.planned)
     try:
         assert words.build_headline(build_night_view(look(nights)))[0] == "No failure so far"
     finally:

@@ -104,7 +104,9 @@ def test_a_store_on_a_disk_of_its_own_has_an_index(nights: Nights, tmp_path: Pat
 
 def test_junit_can_be_read_whatever_the_options_say(nights: Nights) -> None:
     run = nights.run(("set", "none", ""), "1.0")
-    store.write_test(run, msgspec.structs.replace(store.read_test(run), extra={"banner": "\x1b[1mhi"}))
+    store.write_test_record(
+        run, msgspec.structs.replace(store.read_test_record(run), extra={"banner": "\x1b[1mhi"})
+    )
     index.update(nights.root)
     ElementTree.parse(nights.root / "junit.xml")
 
@@ -123,7 +125,7 @@ def test_a_reason_is_text_in_the_summary_too(nights: Nights) -> None:
 def test_a_systems_name_is_text_where_the_summary_is_html(nights: Nights) -> None:
     """What begins with <details> is no Markdown: a backslash escapes nothing there."""
     run = nights.run(("set", "none", ""), "1.0")
-    store.write_test(run, msgspec.structs.replace(store.read_test(run), system="<img src=x>"))
+    store.write_test_record(run, msgspec.structs.replace(store.read_test_record(run), system="<img src=x>"))
     index.update(nights.root)
     [line] = [one for one in (nights.root / "summary.md").read_text().splitlines() if "<details>" in one]
     assert "<img" not in line
@@ -166,7 +168,7 @@ def test_the_page_of_a_night_that_is_over_does_not_say_that_it_goes_on(nights: N
     runs = [record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]
     plan(nights, entry("set", state="done", runs=runs), entry("wr", state="planned"))
     folder = nights.root / record.FOLDER / "20260302T220000"
-    keeper = record.RecordWriter(folder, record.read(folder))
+    keeper = record.NightRecordWriter(folder, record.read(folder))
     nights.run(("register", "none", ""), "1.0", 60)  # somebody's, beside it
     index.update(nights.root)
     assert "The plan is running" in text_of(folder / "index.html")
@@ -182,7 +184,7 @@ def test_the_page_of_a_night_that_was_killed_does_not_say_for_ever_that_it_goes_
     runs = [record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]
     plan(nights, entry("set", state="done", runs=runs), entry("wr", state="running"))
     folder = nights.root / record.FOLDER / "20260302T220000"
-    keeper = record.RecordWriter(folder, record.read(folder))
+    keeper = record.NightRecordWriter(folder, record.read(folder))
     index.update(nights.root)
     keeper.close()  # it is killed
     nights.run(("register", "none", ""), "1.0", 24 * 60)  # the next night

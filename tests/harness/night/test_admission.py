@@ -29,7 +29,7 @@ def machine(monkeypatch):
     def fill(jobs=None):
         shared = admission.AdaptiveLocalPool([], jobs)
         for _ in range(400):
-            while state.trials < shared.count_slots():
+            while state.trials < shared.get_concurrency_limit():
                 shared.start_worker(SimpleNamespace(trial=None), None)
             state.seconds += 0.25
             state.busy += 25 * min(1.0, state.trials * state.cost)

@@ -33,7 +33,7 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.store import night as record
 folder = Path(sys.argv[1])
-keeper = record.RecordWriter(folder, store.read(folder / "night.json", record.NightRecord))
+keeper = record.NightRecordWriter(folder, store.read(folder / "night.json", record.NightRecord))
 print("begun", flush=True)
 sys.stdin.read()
 """
@@ -50,7 +50,7 @@ def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -
         assert record.is_running(folder)
         assert [entry.state for entry in record.read(folder).entries] == ["done", "running", "planned"]
         with pytest.raises(StoreError, match="is running in another process"):
-            record.RecordWriter(folder, NIGHT)
+            record.NightRecordWriter(folder, NIGHT)
 
         night.send_signal(signal.SIGKILL)
     assert not record.is_running(folder)

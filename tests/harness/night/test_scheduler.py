@@ -55,7 +55,7 @@ class Machines:
         self.at_work = 0
         self.at_most = 0
 
-    def count_slots(self) -> int:
+    def get_concurrency_limit(self) -> int:
         return self._room
 
     def start_worker(self, job: EntryJob, output: Path) -> Worker:

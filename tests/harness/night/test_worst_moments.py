@@ -76,7 +76,9 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
         (folder,) = record.list_nights(tmp_path)
         on_disk.extend(one.state for one in record.read(folder).entries)
 
-    machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=lambda job, output: Slow(job, seen))
+    machines: Any = SimpleNamespace(
+        get_concurrency_limit=lambda: 1, start_worker=lambda job, output: Slow(job, seen)
+    )
     keeper = record.create_night(tmp_path, planned(entry()))
     night = Scheduler(keeper, tmp_path, machines)
     assert night._start_entries()
@@ -91,7 +93,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
 def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> None:
     options = cli._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
     keeper = record.create_night(tmp_path, planned(entry(state="running"), entry("wr")))
-    taken: list[record.RecordWriter] = []
+    taken: list[record.NightRecordWriter] = []
     thread = threading.Thread(
         target=lambda: taken.append(command_line._open_night_to_resume(tmp_path, options))
     )
@@ -150,7 +152,7 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
 
     monkeypatch.setattr(shutil, "copyfileobj", full)
     machines: Any = SimpleNamespace(
-        count_slots=lambda: 1, start_worker=lambda job, output: remote(tmp_path, "set-none/x")
+        get_concurrency_limit=lambda: 1, start_worker=lambda job, output: remote(tmp_path, "set-none/x")
     )
     night = Scheduler(record.create_night(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
@@ -190,7 +192,7 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
     def start_worker(job: EntryJob, output: Path) -> Any:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=start_worker)
+    machines: Any = SimpleNamespace(get_concurrency_limit=lambda: 1, start_worker=start_worker)
     night = Scheduler(record.create_night(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())

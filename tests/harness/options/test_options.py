@@ -202,5 +202,5 @@ def test_a_plan_refuses_seeds_outside_the_simulator(tmp_path) -> None:
 
 def test_the_record_keeps_the_options_of_the_world(tmp_path) -> None:
     parsed = options.parse_options(["--world=docker", "--image=debian", "--seed=1"])
-    store.write_test(tmp_path, resolve.build_test_record(parsed, "set", "none"))
-    assert store.read_test(tmp_path).image == "debian"
+    store.write_test_record(tmp_path, resolve.build_test_record(parsed, "set", "none"))
+    assert store.read_test_record(tmp_path).image == "debian"

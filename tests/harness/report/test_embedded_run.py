@@ -45,7 +45,7 @@ def ran(folder: Path, workload: str = "set") -> tuple[Path, TestRecord]:
     record = msgspec.structs.replace(plan.build_test_record(workload, seed=1), world="memory")
     world = registry.create_world("memory")
     directory, _ = execute_run(record, build_test(record), world, folder / "store", io.StringIO())
-    return directory, store.read_test(directory)
+    return directory, store.read_test_record(directory)
 
 
 def test_a_report_is_judged_again_without_the_adapter_and_runs_nothing_of_a_stranger(

@@ -16,7 +16,11 @@ from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
-from splitbrain.harness.run.checking import check, check_and_write_results, check_history_and_decide_outcome
+from splitbrain.harness.run.checking import (
+    check_and_write_results,
+    check_history_and_decide_outcome,
+    run_checker_with_timeout,
+)
 from splitbrain.harness.run.problems import Problem, ProblemKind
 from splitbrain.harness.simulation.scenario import compute_failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
@@ -173,7 +177,7 @@ def test_a_checker_that_takes_too_long_is_unknown() -> None:
         released.wait(10)
         return VALID.work()
 
-    verdict = check(Says(dawdle), HISTORY, timeout=0.05)
+    verdict = run_checker_with_timeout(Says(dawdle), HISTORY, timeout=0.05)
     released.set()
     assert verdict.valid == "unknown" and "no verdict within 0.05 s" in verdict.summary
 
@@ -185,7 +189,7 @@ def test_what_a_checker_compiles_is_not_counted() -> None:
         HEARD.on_end()
         return VALID.work()
 
-    assert check(Says(compile_first), HISTORY, timeout=0.1).valid == "valid"
+    assert run_checker_with_timeout(Says(compile_first), HISTORY, timeout=0.1).valid == "valid"
 
 
 def test_the_results_count_what_clients_did() -> None:

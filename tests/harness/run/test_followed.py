@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.execution.inspection import keep_cluster_running_for_inspection
+from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
@@ -161,7 +161,7 @@ class House(MemoryCluster):
 
 
 def kept(cluster: Cluster, terminal: int, said: list[str]) -> Any:
-    return keep_cluster_running_for_inspection(BROKEN, cluster, said.append, terminal)
+    return pause_for_cluster_inspection(BROKEN, cluster, said.append, terminal)
 
 
 def test_it_says_where_everything_is_and_ends_where_nobody_can_go_there(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from splitbrain.harness import assembly
 from splitbrain.harness.execution import execute_run
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
-from splitbrain.harness.run.checking import check_history_and_decide_outcome, needs_normal_speed
+from splitbrain.harness.run.checking import check_history_and_decide_outcome, needs_rerun_at_normal_speed
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.speed import list_speed_problems
 from splitbrain.harness.store import Results
@@ -69,9 +69,9 @@ def test_only_a_missed_time_bound_needs_normal_speed(
     verdicts: list[Verdict], kinds: list[str], normal: str, faster: str, is_repeated: bool
 ) -> None:
     assert judge_at(1, verdicts, kinds).outcome == normal
-    assert not needs_normal_speed(judge_at(1, verdicts, kinds))
+    assert not needs_rerun_at_normal_speed(judge_at(1, verdicts, kinds))
     results = judge_at(10, verdicts, kinds)
-    assert (results.outcome, needs_normal_speed(results)) == (faster, is_repeated)
+    assert (results.outcome, needs_rerun_at_normal_speed(results)) == (faster, is_repeated)
     if faster == "unknown" and is_repeated:
         assert "--speed=10" in results.summary
         assert NOT_RECOVERED not in list_failure_signatures(results)
@@ -79,7 +79,7 @@ def test_only_a_missed_time_bound_needs_normal_speed(
 
 def test_a_recovery_that_is_not_promised_needs_no_confirmation() -> None:
     results = judge_at(10, [STUCK], ["recovery"], safety_only=True)
-    assert (results.outcome, needs_normal_speed(results)) == ("valid", False)
+    assert (results.outcome, needs_rerun_at_normal_speed(results)) == ("valid", False)
 
 
 @pytest.mark.parametrize(("reads", "outcome"), [("consistent", "invalid"), ("stale", "unknown")])
@@ -142,7 +142,7 @@ def test_an_early_expiry_is_confirmed_at_normal_speed():
         ops.append(Op(len(ops), int(seconds * 1e9), "invoke", 0, f, key, value))
         ops.append(Op(len(ops), int(seconds * 1e9) + 1, "ok", 0, f, key, result))
     assert check_history_and_decide_outcome(History(ops), [Leases()], []).outcome == "invalid"
-    assert needs_normal_speed(
+    assert needs_rerun_at_normal_speed(
         check_history_and_decide_outcome(History(ops), [Leases()], list_speed_problems(10))
     )
 
@@ -151,4 +151,4 @@ def test_a_world_that_cannot_run_faster_has_missed_no_time_bound(tmp_path):
     record = resolve.build_test_record(parse_options(["--world=netns", "--speed=10"]), "set", "none")
     _, results = execute_run(record, assembly.build_test(record), Memory(), tmp_path, io.StringIO())
     assert (results.outcome, "cannot run faster" in results.summary) == ("setup failed", True)
-    assert not needs_normal_speed(results)
+    assert not needs_rerun_at_normal_speed(results)

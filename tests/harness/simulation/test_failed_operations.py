@@ -45,7 +45,7 @@ def test_an_effect_counts_before_and_after_the_failure(effect_first):
     found = []
     ledger = WriteTracker(found.append)
     attempt = request(ledger, "x")
-    steps = [lambda: complete(attempt, "fail"), lambda: ledger.record_effect("x", 1, "n1 applied it")]
+    steps = [lambda: complete(attempt, "fail"), lambda: ledger.record_applied_write("x", 1, "n1 applied it")]
     for step in reversed(steps) if effect_first else steps:
         assert not found
         step()
@@ -59,15 +59,15 @@ def test_an_equal_request_that_did_not_fail_explains_one_effect(other):
     ledger = WriteTracker(found.append)
     complete(request(ledger, "x"), "fail")
     if other == "own":
-        ledger.record_system_write_request("x")
+        ledger.record_internal_write_request("x")
     elif other == "open":
         request(ledger, "x")
     else:
         complete(request(ledger, "x"), other)
     for node in ("n1", "n2"):
-        ledger.record_effect("x", 1, f"{node} applied it")
+        ledger.record_applied_write("x", 1, f"{node} applied it")
     assert not found
-    ledger.record_effect("x", 2, "n1 applied it again")
+    ledger.record_applied_write("x", 2, "n1 applied it again")
     assert len(found) == 1
 
 

@@ -11,11 +11,15 @@ import pytest
 
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.hunt.script_extraction import extract_steps, find_first_anomaly, list_symptoms
+from splitbrain.harness.hunt.script_extraction import (
+    extract_fault_script_steps,
+    find_first_anomaly_window,
+    list_symptoms,
+)
 from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.candidates import get_script, list_variants, select_steps_of_faults
+from splitbrain.harness.simulation.candidates import get_script, list_script_variants, select_fault_steps
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.simulation.scenario import (
     BrokenScenario,
@@ -76,7 +80,7 @@ def test_a_name_follows_the_leader_and_then_stays_with_its_node(tmp_path: Path) 
     assert [one.nodes for one in kills] == [one.nodes for one in pauses]
     assert all(later.nodes == {earlier.leaders[-1][1]} for earlier, later in pairwise(kills))
     assert all(round((one.end_ns - one.begin_ns) / 1e9, 3) == 4.0 for one in kills)
-    again = [one.step for one in extract_steps(history)][:4]
+    again = [one.step for one in extract_fault_script_steps(history)][:4]
     assert [(step.after, step.f) for step in again] == [
         (step.after, step.f) for step in get_script(scenario).steps
     ]
@@ -104,7 +108,7 @@ def test_a_fault_follows_its_line_by_its_delay_and_hits_the_node_that_logged_it(
     seen = next(end for _, end in history.nemesis if end and end.f == "await-moment" and end.value["node"])
     assert pause.nodes == {seen.value["node"]} != kill.nodes
     assert round((pause.begin_ns - seen.time) / 1e9, 3) == 0.25
-    step = extract_steps(history)[1].step
+    step = extract_fault_script_steps(history)[1].step
     assert (step.moment, step.logger, step.delay) == ("log:entering leader state", seen.value["node"], 0.25)
 
 
@@ -138,7 +142,7 @@ def test_a_fault_keeps_the_role_that_it_hit_by_luck_and_loses_what_was_only_obse
         (7.2, 7.2, "stop-pause", {"nodes": ["n1"]}),
         (9.0, 9.0, "stop-kill", {"nodes": []}),
     )
-    assert [one.step for one in extract_steps(history)] == [
+    assert [one.step for one in extract_fault_script_steps(history)] == [
         start("kill", "n1", after=2.0, leader="n2"),
         ScriptStep(1.0, "stop-kill"),
         start("kill", "n2", leader="n2"),
@@ -164,14 +168,14 @@ def test_only_a_fault_at_a_system_call_that_fired_is_kept() -> None:
         (3.0, 3.0, "start-syscall", value),
         (4.0, 4.0, "stop-syscall", {"nodes": [], "fired": {"n2": "killed"}, "missed": []}),
     )
-    steps = [one.step for one in extract_steps(history)]
+    steps = [one.step for one in extract_fault_script_steps(history)]
     assert steps == [ScriptStep(3.0, "start-syscall", order), ScriptStep(1.0, "stop-syscall")]
     assert "hold-kill n2 at sync 3 of log, held for 0.02 s" in format_script(build(*steps))
 
 
 def test_a_delay_that_the_history_lacks_stays_random() -> None:
     value = {"target": "one", "nodes": ["n3"], "moment": "log:snapshot", "waited": 2.0}
-    [recorded] = extract_steps(record((1.0, 3.0, "start-kill", value)), "log+0.05:snapshot")
+    [recorded] = extract_fault_script_steps(record((1.0, 3.0, "start-kill", value)), "log+0.05:snapshot")
     assert recorded.step == start("kill", "n3", moment="log:snapshot", logger="n3", jitter=0.05)
 
 
@@ -190,7 +194,7 @@ def test_the_first_anomaly_is_one_of_the_wanted_symptom() -> None:
     results = Results(
         outcome="invalid", summary="", verdicts=[verdict], problems=[], operations=0, counts={}, seconds=4
     )
-    assert [find_first_anomaly(history, results, one) for one in list_symptoms(results)] == [
+    assert [find_first_anomaly_window(history, results, one) for one in list_symptoms(results)] == [
         (2.5, 2.5),
         (0.5, 0.5),
     ]
@@ -208,12 +212,12 @@ def test_a_fault_keeps_its_length_when_an_overlapping_one_is_dropped() -> None:
         ScriptStep(1.0, "stop-kill"),
         ScriptStep(1.0, "stop-pause"),
     ]
-    assert select_steps_of_faults(steps, [0]) == [steps[0], ScriptStep(2.0, "stop-kill")]
-    assert select_steps_of_faults(steps, [1]) == [steps[1], ScriptStep(2.0, "stop-pause")]
+    assert select_fault_steps(steps, [0]) == [steps[0], ScriptStep(2.0, "stop-kill")]
+    assert select_fault_steps(steps, [1]) == [steps[1], ScriptStep(2.0, "stop-pause")]
 
 
 def test_a_kill_at_a_held_call_is_a_valid_variant_of_a_kill() -> None:
-    variants = list_variants(
+    variants = list_script_variants(
         build(start("kill", "n2", leader="n2"), ScriptStep(2.0, "stop-kill"), world="netns")
     )
     held = [one for group in variants.values() for one in group if one.nemesis == "syscall"]
@@ -237,7 +241,7 @@ def test_every_variant_is_valid_and_fewer_nodes_keep_the_victims() -> None:
         nodes=5,
         servers=5,
     )
-    variants = [one for group in list_variants(best).values() for one in group]
+    variants = [one for group in list_script_variants(best).values() for one in group]
     for one in variants:
         validate(one, Path("variant"))
     [smaller] = [one for one in variants if one.nodes < 5]

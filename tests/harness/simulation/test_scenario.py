@@ -15,7 +15,7 @@ from splitbrain.harness.history import encode as encode_op
 from splitbrain.harness.simulation.scenario import (
     BrokenScenario,
     Fault,
-    RecordedEventFault,
+    PacketOrDiskFault,
     Scenario,
     SimulatedRun,
     encode,
@@ -101,7 +101,7 @@ def test_what_is_left_out_of_a_scenario_changes_nothing_else() -> None:
         servers=3,
         time_limit=4.0,
         operations=[Invocation(at / 10, at % 10, "write", "r0", at) for at in range(30)],
-        departures=[RecordedEventFault("n1>n2 datagram", number, "lost") for number in range(20, 24)],
+        departures=[PacketOrDiskFault("n1>n2 datagram", number, "lost") for number in range(20, 24)],
     )
     without = msgspec.structs.replace(with_them, departures=[])
     assert clients(simulate(with_them)) == clients(simulate(without)), "gossip is not on the clients' way"

@@ -11,7 +11,11 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.simulation.candidates import get_script, list_first_candidates, sum_step_delay_seconds
+from splitbrain.harness.simulation.candidates import (
+    get_script,
+    list_initial_candidate_scripts,
+    sum_step_delay_seconds,
+)
 from splitbrain.harness.simulation.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.simulation.search import (
@@ -95,7 +99,7 @@ def race(scenario: Scenario) -> float:
 def shrink(
     bug: Bug, seed: int, anomaly: tuple[float, float] | None = AFTER_THE_KILL, budget: float = 600.0
 ) -> tuple[ScriptSearch, FakeRunner]:
-    search, runner = ScriptSearch(list_first_candidates(BASE, RUN, anomaly)), FakeRunner(bug, seed)
+    search, runner = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, anomaly)), FakeRunner(bug, seed)
     run_search(search, runner, budget)
     return search, runner
 
@@ -117,7 +121,9 @@ def compute_replay_probability(bug: Bug, scenario: Scenario) -> float:
 def test_a_rare_failure_mostly_becomes_a_short_script_that_fails_in_nine_of_ten_replays(
     bug: Bug, anomaly: tuple[float, float] | None
 ) -> None:
-    assert compute_replay_probability(bug, list_first_candidates(BASE, RUN, None)[0]) < 0.4  # the whole run
+    assert (
+        compute_replay_probability(bug, list_initial_candidate_scripts(BASE, RUN, None)[0]) < 0.4
+    )  # the whole run
     results = [search.best.scenario for seed in SEEDS if (search := shrink(bug, seed, anomaly)[0]).best]
     short = [one for one in results if len(get_script(one).faults) <= FAULTS_MAX]
     assert sum(compute_replay_probability(bug, one) >= 0.9 for one in short) >= 0.75 * len(SEEDS)
@@ -141,7 +147,7 @@ def test_a_lucky_kill_becomes_a_kill_at_a_held_write_where_that_can_be_injected(
         is_held = any(step.value.get("call") == "write" for step in faults)
         return 0.95 if is_held else 0.3 * ("kill" in scenario.nemesis)
 
-    first = list_first_candidates(BASE, RUN, AFTER_THE_KILL)
+    first = list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)
     search = ScriptSearch(first, lambda scenario: is_possible or "syscall" not in scenario.nemesis)
     run_search(search, FakeRunner(bug, 0), 600.0)
     assert search.best is not None
@@ -149,7 +155,7 @@ def test_a_lucky_kill_becomes_a_kill_at_a_held_write_where_that_can_be_injected(
 
 
 def test_every_trial_is_counted_for_the_candidate_that_was_chosen() -> None:
-    [only] = list_first_candidates(BASE, RUN, AFTER_THE_KILL)[:1]
+    [only] = list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)[:1]
     search = ScriptSearch([only])
     run_search(search, FakeRunner(lambda scenario: 1.0, 0), 600.0, trials_max=1)
     assert search.best is not None and search.best.scenario is only
@@ -157,13 +163,13 @@ def test_every_trial_is_counted_for_the_candidate_that_was_chosen() -> None:
 
 
 def test_the_first_trial_has_only_the_fault_before_the_anomaly() -> None:
-    first = ScriptSearch(list_first_candidates(BASE, RUN, AFTER_THE_KILL)).choose_next_script()
+    first = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)).choose_next_script()
     assert first is not None
     assert [step.f for step in get_script(first).steps] == ["start-kill", "stop-kill"]
 
 
 def test_a_loss_that_only_the_final_read_shows_is_blamed_on_the_fault_after_the_write() -> None:
-    assert list_first_candidates(BASE, RUN, (12.5, 40.0))[0].nemesis == "kill"
+    assert list_initial_candidate_scripts(BASE, RUN, (12.5, 40.0))[0].nemesis == "kill"
 
 
 def test_a_failure_that_never_returns_gives_no_script_within_the_budget() -> None:
@@ -194,11 +200,11 @@ def test_trials_that_cannot_start_end_the_search() -> None:
             ]
 
     with pytest.raises(TrialsCannotRun, match="did not start: n1 exited"):
-        run_search(ScriptSearch(list_first_candidates(BASE, RUN, None)), Broken(race, 0), 600.0)
+        run_search(ScriptSearch(list_initial_candidate_scripts(BASE, RUN, None)), Broken(race, 0), 600.0)
 
 
 def test_the_number_of_trials_can_be_limited_and_each_is_reported() -> None:
-    search, reported = ScriptSearch(list_first_candidates(BASE, RUN, None)), list[TrialResult]()
+    search, reported = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, None)), list[TrialResult]()
 
     def report(trials: Sequence[TrialResult]) -> None:
         reported.extend(trials)

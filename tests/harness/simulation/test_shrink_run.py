@@ -92,7 +92,7 @@ def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_late = [False, True]
-    monkeypatch.setattr(execution, "needs_normal_speed", lambda results: is_late.pop())
+    monkeypatch.setattr(execution, "needs_rerun_at_normal_speed", lambda results: is_late.pop())
     run = run_script(LOSING, tmp_path)
     assert not is_late and len(store.list_runs(tmp_path)) == 2
     assert History.read(run.directory / "history.jsonl").nemesis[0][0].value == "step 1"
@@ -136,7 +136,9 @@ def test_a_run_that_names_a_command_needs_trust(
 ) -> None:
     for name in ("history.jsonl", "verdicts.json"):
         (tmp_path / name).write_bytes((failed_run / name).read_bytes())
-    store.write_test(tmp_path, msgspec.structs.replace(store.read_test(failed_run), agent=["true"]))
+    store.write_test_record(
+        tmp_path, msgspec.structs.replace(store.read_test_record(failed_run), agent=["true"])
+    )
     assert main(["shrink", str(tmp_path)]) == 65
     assert "add --trust" in capsys.readouterr().err
 

@@ -31,7 +31,7 @@ def whole_store(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("socketserver.BaseServer.serve_forever", lambda server: None)
     run = shutil.copytree(SAMPLE, Path(RUN))
-    store.write_test(run, store.read_test(run))
+    store.write_test_record(run, store.read_test_record(run))
     store.write_results(run, store.read_results(run))
     Path(NIGHT).mkdir(parents=True)
     plan = night.PlanRecord(path=None, text="")

@@ -45,9 +45,9 @@ def test_what_is_written_is_read(tmp_path: Path) -> None:
     results = Results(
         outcome="valid", summary="", verdicts=[], problems=[], operations=0, counts={}, seconds=0.0
     )
-    store.write_test(tmp_path, record())
+    store.write_test_record(tmp_path, record())
     store.write_results(tmp_path, results)
-    assert store.read_test(tmp_path) == record()
+    assert store.read_test_record(tmp_path) == record()
     assert store.read_results(tmp_path) == results
     assert sorted(path.name for path in tmp_path.iterdir()) == ["test.json", "verdicts.json"]
 
@@ -55,7 +55,7 @@ def test_what_is_written_is_read(tmp_path: Path) -> None:
 def test_damage_names_the_file(tmp_path: Path) -> None:
     (tmp_path / "test.json").write_text('{"name": 7}')
     with pytest.raises(StoreError, match=r"test\.json: .*name"):
-        store.read_test(tmp_path)
+        store.read_test_record(tmp_path)
 
 
 def test_a_store_that_cannot_be_written_says_what_to_do(tmp_path: Path) -> None:
@@ -63,13 +63,13 @@ def test_a_store_that_cannot_be_written_says_what_to_do(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match=r"cannot write the store at .*file.*--store=DIR"):
         store.create_run_directory(tmp_path / "file", "register-partition")
     with pytest.raises(StoreError, match="cannot write the store"):
-        store.write_test(tmp_path / "gone", record())
+        store.write_test_record(tmp_path / "gone", record())
 
 
 def test_runs_are_listed_the_newest_first_and_links_are_not(tmp_path: Path) -> None:
     for name in ("20260101T000000", "20260102T000000"):
         directory = tmp_path / "register-partition" / name
         directory.mkdir(parents=True)
-        store.write_test(directory, record())
+        store.write_test_record(directory, record())
     (tmp_path / "register-partition" / "latest").symlink_to("20260102T000000")
     assert [path.name for path in store.list_runs(tmp_path)] == ["20260102T000000", "20260101T000000"]

@@ -70,7 +70,7 @@ def copies(system: str, run: Path) -> Counter[int]:
 
 def compare(system: str, run: Path) -> None:
     (lost, kept), on_disk = lost_and_kept(run), copies(system, run)
-    test, verdict = store.read_test(run), store.read_results(run).verdicts[0]
+    test, verdict = store.read_test_record(run), store.read_results(run).verdicts[0]
     if test.workload == "queue":
         assert 0 < verdict.details["lost"] <= len(lost)  # dequeues of unknown outcome excuse the rest
     else:

@@ -20,7 +20,7 @@ from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.store import Results, protocol_trace, read_results
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.maelstrom.client import Client
+from splitbrain.harness.systems.maelstrom.client import MaelstromClient
 from splitbrain.harness.systems.maelstrom.journal import MessageJournal, RelayClock
 from splitbrain.harness.systems.maelstrom.services import BuiltInServices
 from splitbrain.harness.systems.maelstrom.settings import Settings
@@ -150,7 +150,7 @@ def test_keys_are_integers_and_only_definite_errors_are_failures(code: int, rais
 
     hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]))
     with pytest.raises(raised):
-        asyncio.run(Client(hub, "n1").write("r12", 1))
+        asyncio.run(MaelstromClient(hub, "n1").write("r12", 1))
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_null_is_no_id() -> None:
     ask = AsyncMock(return_value={"type": "generate_ok", "id": None})
     hub: Any = SimpleNamespace(send_request=ask, clients=iter(["c1"]), fail_all_requests=SetupError)
     with pytest.raises(SetupError, match="n1 answered `generate` with the id null"):
-        asyncio.run(Client(hub, "n1").generate_unique_id("ids"))
+        asyncio.run(MaelstromClient(hub, "n1").generate_unique_id("ids"))
 
 
 def test_a_wrong_setting_is_told_with_the_right_ones() -> None:
@@ -178,11 +178,9 @@ def test_a_wrong_setting_is_told_with_the_right_ones() -> None:
 
 def test_the_journal_puts_the_clocks_of_nodes_on_one_time_line() -> None:
     journal, one, other = MessageJournal(), RelayClock(), RelayClock()
-    journal.record_delivery("a", other.refine_offset_with_timestamp(502.0, now=2.0))
-    journal.record_send(
-        "a", one.refine_offset_with_timestamp(101.0, now=2.5), "n1", "n2", "its report was slow"
-    )
-    journal.record_send("b", one.refine_offset_with_timestamp(103.0, now=3.0), "n1", "n2", "lost")
+    journal.record_delivery("a", other.update_offset_estimate(502.0, now=2.0))
+    journal.record_send("a", one.update_offset_estimate(101.0, now=2.5), "n1", "n2", "its report was slow")
+    journal.record_send("b", one.update_offset_estimate(103.0, now=3.0), "n1", "n2", "lost")
     assert [(step["at"], step["arrived"]) for step in journal.list_message_records()] == [
         (1.0, 2.0),
         (3.0, None),

@@ -15,7 +15,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.rabbitmq import SETTLED, START, RabbitMQ
 from splitbrain.harness.systems.rabbitmq_client import translate_errors
-from splitbrain.harness.systems.rabbitmq_log import _Channel
+from splitbrain.harness.systems.rabbitmq_log import _ConfirmModeChannel
 from splitbrain.harness.systems.rabbitmq_settings import (
     build_queue_arguments,
     find_unsupported_setting,
@@ -108,7 +108,7 @@ def test_a_multiple_confirm_skips_rejected_messages_and_covers_earlier_publishes
     spec = pytest.importorskip("pika.spec")
 
     async def publish():
-        channel = _Channel(None)
+        channel = _ConfirmModeChannel(None)
         channel.channel = Mock()
         assert await channel.publish(["a", "b", "c", "d"], 0) == []
         channel._record_publisher_confirm(SimpleNamespace(method=spec.Basic.Nack(2)))

@@ -62,7 +62,7 @@ def test_a_slot_without_an_owner_is_wrong_even_if_all_agree() -> None:
 @pytest.mark.parametrize(("seen", "is_wrong"), [((AFTER, AFTER), True), ((AFTER, BEFORE), False)])
 def test_a_migration_must_stay_once_every_node_has_seen_it(seen, is_wrong: bool) -> None:
     migrations = migrated()
-    migrations.mark_agreed_migrations_as_confirmed([view(*one) for one in seen])
+    migrations.update_confirmed_migrations([view(*one) for one in seen])
     assert bool(compare(migrations, view(*BEFORE), view(*BEFORE))) is is_wrong
 
 

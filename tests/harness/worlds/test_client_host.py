@@ -18,7 +18,7 @@ def test_constructors_whose_threads_have_ended_block_no_later_ones(monkeypatch):
     monkeypatch.setattr(asyncio, "wait", wait_until_thread_has_ended)
 
     async def create_clients():
-        registry = client_host._ClientRegistry(writer=None)
+        registry = client_host._ClientRpcServer(writer=None)
         for number in range(client_host._CONSTRUCTORS_MAX + 1):
             async with asyncio.timeout(10):
                 await registry._create_client(number, pickle.dumps((time.sleep, (0.01,))))

@@ -16,15 +16,15 @@ import pytest
 from splitbrain import Indeterminate
 from splitbrain.harness.worlds import ClientError
 from splitbrain.harness.worlds.netns.cluster import Netns
-from splitbrain.harness.worlds.real.client_proxy import MODULE, ClientHost
+from splitbrain.harness.worlds.real.client_proxy import MODULE, ClientHostConnection
 from tests.harness.worlds import odd_clients as odd
 
 ROOT = Path(__file__).parents[3]
 
 
-def on_host(directory: Path, body: Callable[[ClientHost], Awaitable[None]]) -> None:
+def on_host(directory: Path, body: Callable[[ClientHostConnection], Awaitable[None]]) -> None:
     async def main() -> None:
-        host = await ClientHost.from_socket(ours, directory / "log")
+        host = await ClientHostConnection.from_socket(ours, directory / "log")
         try:
             async with asyncio.timeout(30):
                 await body(host)
@@ -61,7 +61,7 @@ async def becomes(call: Callable[[], Awaitable[int]], value: int) -> None:
 def test_calls_that_are_given_up_leave_no_thread(tmp_path: Path) -> None:
     """As every time-out during a fault does."""
 
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         watcher = await host.create_client(odd.Blocking, ())
         before = await watcher.threads()
         for _ in range(10):
@@ -76,7 +76,7 @@ def test_calls_that_are_given_up_leave_no_thread(tmp_path: Path) -> None:
 def test_clients_that_need_the_processor_are_made_few_at_a_time(tmp_path: Path) -> None:
     """All at once, each would take as long as all, and be given up."""
 
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         clients = await asyncio.gather(*(host.create_client(odd.Computed, ()) for _ in range(30)))
         assert await clients[0].most() < 15
 
@@ -84,7 +84,7 @@ def test_clients_that_need_the_processor_are_made_few_at_a_time(tmp_path: Path) 
 
 
 def test_clients_that_wait_for_an_answer_hold_up_no_other(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         waiting = [asyncio.create_task(host.create_client(odd.NeverConnected, ())) for _ in range(10)]
         await asyncio.sleep(0)  # they come first
         assert await (await host.create_client(odd.Blocking, ())).threads() > len(waiting)
@@ -95,7 +95,7 @@ def test_clients_that_wait_for_an_answer_hold_up_no_other(tmp_path: Path) -> Non
 
 
 def test_a_client_whose_making_was_given_up_is_closed(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         watcher = await host.create_client(odd.Blocking, ())
         before = await watcher.threads()
         for _ in range(5):
@@ -107,7 +107,7 @@ def test_a_client_whose_making_was_given_up_is_closed(tmp_path: Path) -> None:
 
 
 def test_a_client_with_coroutines_is_closed_though_a_plain_function_made_it(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         watcher = await host.create_client(odd.Blocking, ())
         client = await host.create_client(odd.connect, ())
         assert await watcher.open_connections() == 1
@@ -118,7 +118,7 @@ def test_a_client_with_coroutines_is_closed_though_a_plain_function_made_it(tmp_
 
 
 def test_a_client_is_closed_on_the_thread_that_made_it_once_that_is_free(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         watcher, client = (
             await host.create_client(odd.Blocking, ()),
             await host.create_client(odd.BoundToItsThread, ()),
@@ -140,14 +140,14 @@ def test_what_a_client_received_before_its_doubt_reaches_the_harness(tmp_path):
 
 
 def test_closing_a_connection_that_is_broken_is_no_bug(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         await (await host.create_client(odd.Broken, ())).close()
 
     on_host(tmp_path, body)
 
 
 def test_an_answer_that_cannot_be_unpickled_is_that_calls_error_and_nobody_elses(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         client, other = await host.create_client(odd.Blocking, ()), await host.create_client(odd.Blocking, ())
         with pytest.raises(ClientError, match="cannot unpickle the result: TypeError"):
             await client.error_as_value()
@@ -157,7 +157,7 @@ def test_an_answer_that_cannot_be_unpickled_is_that_calls_error_and_nobody_elses
 
 
 def test_a_library_that_exits_is_told(tmp_path: Path) -> None:
-    async def body(host: ClientHost) -> None:
+    async def body(host: ClientHostConnection) -> None:
         client = await host.create_client(odd.Blocking, ())
         with pytest.raises(ClientError, match=r"SystemExit: fatal \(.*odd_clients.py:\d+\)"):
             await client.exits()

@@ -197,11 +197,11 @@ def test_a_process_is_told_what_the_skew_says(sleeper: int, skew: Skew) -> None:
 
 
 def test_a_clock_that_is_right_again_is_read_by_the_kernels_own_functions(sleeper: int) -> None:
-    places = [vdso.read_entry_points(sleeper)]
+    places = [vdso.read_clock_function_prologues(sleeper)]
     vdso.patch(sleeper, Skew(1.0), 0)
-    places.append(vdso.read_entry_points(sleeper))
+    places.append(vdso.read_clock_function_prologues(sleeper))
     vdso.unpatch(sleeper)
-    places.append(vdso.read_entry_points(sleeper))
+    places.append(vdso.read_clock_function_prologues(sleeper))
     assert places[0] == places[2] != places[1]
 
 
@@ -256,13 +256,13 @@ def test_who_is_reading_a_clock_that_is_set_again_has_read_it_before_also_when_p
         reader.stdout.readline()
         vdso.patch(reader.pid, Skew(1.0), 0)
         with ptrace.stop_thread(reader.pid):
-            while not vdso._is_at_instruction_unsafe_to_patch(reader.pid, reader.pid):
+            while not vdso._is_thread_in_patch_region(reader.pid, reader.pid):
                 ptrace.resume_until_next_stop(reader.pid, step=True)
             reader.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, reader.pid, os.WSTOPPED)
         vdso.patch(reader.pid, Skew(2.0), 0)
         with ptrace.stop_process(reader.pid) as threads:
-            assert not vdso._is_at_instruction_unsafe_to_patch(threads[0], reader.pid)
+            assert not vdso._is_thread_in_patch_region(threads[0], reader.pid)
         # Whoever is let go runs for a moment, in the kernel, before it is paused again.
         deadline = time.monotonic() + 10
         while "State:\tT" not in Path(f"/proc/{reader.pid}/status").read_text():

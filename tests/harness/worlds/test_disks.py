@@ -162,7 +162,7 @@ def test_what_a_failed_flush_dropped_no_later_one_writes(file: int) -> None:
     write(content, file, b"kept", 0)
     content.sync(float("inf"))
     write(content, file, b"dropped", 4)
-    content.mark_unsynced_as_lost()
+    content.record_failed_fsync()
     assert write(content, file, b"later", 11) == b"keptdroppedlater", "everybody sees it as before"
     content.sync(float("inf"))
     content.lose_unsynced_changes(file, Random(1))
@@ -175,7 +175,7 @@ def test_who_writes_it_again_after_a_failed_flush_loses_it_no_more(
     """Whether the kernel has written it by itself or for a flush."""
     content = UnsyncedWrites()
     write(content, file, b"first", 0)
-    content.mark_unsynced_as_lost()
+    content.record_failed_fsync()
     write(content, file, b"again", 0)
     monkeypatch.setattr(unsynced, "WRITTEN_BACK_SECONDS", -1.0)
     write(content, file, b"later", 5)
@@ -189,7 +189,7 @@ def test_what_a_failed_flush_dropped_is_gone_once_the_file_is_cut_off_there(file
     write(content, file, b"old" * 100, 0)
     content.sync(float("inf"))
     write(content, file, b"dropped", 100)
-    content.mark_unsynced_as_lost()
+    content.record_failed_fsync()
     for length in (0, 300):
         content.record_resize(file, length)
         os.ftruncate(file, length)

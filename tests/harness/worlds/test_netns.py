@@ -188,12 +188,12 @@ def test_five_hundred_clients_connect_at_once(tmp_path: Path) -> None:
 
 SIX = """
 import socket
-from splitbrain.harness.worlds.links.reset import reset
+from splitbrain.harness.worlds.links.reset import reset_connections
 server = socket.create_server(("::", 0), family=socket.AF_INET6, dualstack_ipv6=True)
 client = socket.socket(socket.AF_INET6)
 client.connect(("::ffff:127.0.0.1", server.getsockname()[1]))
 client.settimeout(10)
-reset(["127.0.0.1"])
+reset_connections(["127.0.0.1"])
 try:
     client.recv(1)
 except ConnectionError:

@@ -15,7 +15,7 @@ refuse = lambda number: build_return_rule(0x50000 | number)
 rule = (
     build_null_argument_rule(0, refuse(1))
     + build_argument_equals_rule(1, 0x10, refuse(2), mask=0xF0)
-    + build_argument_above_rule(2, 7, refuse(3))
+    + build_argument_greater_than_rule(2, 7, refuse(3))
 )
 install_filter(assemble_filter({GETPPID: rule}))
 libc = ctypes.CDLL(None, use_errno=True)

@@ -97,7 +97,7 @@ def test_a_keyring_refuses_what_would_leave_it_without_a_key() -> None:
 @given(st.lists(st.integers(1, 60)))
 def test_a_stream_is_read_however_it_comes(cuts: list[int]) -> None:
     message = wire.encode(Ack(7, b"payload"))
-    left, reading = ring(OLD).encrypt_stream(message), reader(ring(NEW, OLD))
+    left, reading = ring(OLD).encrypt_stream_message(message), reader(ring(NEW, OLD))
     found = None
     for cut in [*cuts, len(left)]:
         found = found or reading.feed(left[:cut])
@@ -111,7 +111,7 @@ def test_a_stream_of_who_has_no_key_is_refused_unless_that_is_allowed() -> None:
         reader(ring(OLD)).feed(message)
     assert reader(ring(OLD), required=False).feed(message) == Ack(7)
     with pytest.raises(MalformedMessage, match="no installed key"):
-        reader(ring(OLD), required=False).feed(ring(FOREIGN).encrypt_stream(message))
+        reader(ring(OLD), required=False).feed(ring(FOREIGN).encrypt_stream_message(message))
 
 
 def test_a_stream_that_promises_too_much_is_refused_before_it_comes() -> None:

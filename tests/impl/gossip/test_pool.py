@@ -28,7 +28,7 @@ def test_without_faults_nobody_is_failed(loss: float) -> None:
     pool.run(300 * SECOND)
     assert not pool.list_member_changes("failed")
     assert loss or not pool.list_member_changes("suspected")
-    pool.run_until(pool.do_all_agents_agree, 30 * SECOND)
+    pool.run_until(pool.is_membership_converged, 30 * SECOND)
 
 
 def test_one_seed_gives_one_history() -> None:
@@ -67,7 +67,7 @@ def test_a_healed_partition_converges_within_its_bound(minority: int, cut_second
         pool.run(cut_seconds * SECOND)
         pool.heal()
         pool.run_until(
-            pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND)
+            pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 5, cut_seconds * SECOND)
         )
 
 
@@ -150,9 +150,9 @@ def test_after_any_schedule_of_faults_the_living_agree_about_the_living_and_the_
         return all(pool.is_status_seen_by_all(name, "failed") for name in killed)
 
     # Reconnects may be spent on the dead, so this is about liveness: the bounds are tested above.
-    pool.run_until(lambda: pool.do_all_agents_agree() and dead_are_failed(), 1200 * SECOND)
+    pool.run_until(lambda: pool.is_membership_converged() and dead_are_failed(), 1200 * SECOND)
     pool.run(60 * SECOND)
-    assert pool.do_all_agents_agree()
+    assert pool.is_membership_converged()
     assert dead_are_failed()
     _assert_incarnations_never_go_back(pool)
 
@@ -202,10 +202,10 @@ def _medians(count: int, seeds: range) -> dict[str, float]:
         pool.run(1 * SECOND)
         for name in names[1:]:
             pool.join(name, "n1")
-        times["all join"].append(pool.run_until(pool.do_all_agents_agree, 60 * SECOND) / SECOND)
+        times["all join"].append(pool.run_until(pool.is_membership_converged, 60 * SECOND) / SECOND)
         pool.start("late")
         pool.join("late", "n2")
-        times["one joins"].append(pool.run_until(pool.do_all_agents_agree, 60 * SECOND) / SECOND)
+        times["one joins"].append(pool.run_until(pool.is_membership_converged, 60 * SECOND) / SECOND)
         pool.run(5 * SECOND)
         pool.deliver_input("late", lambda core, now_ns: core.leave(now_ns))
         left = pool.run_until(partial(pool.is_status_seen_by_all, "late", "left"), 60 * SECOND)
@@ -258,7 +258,7 @@ def test_a_partition_heals_as_fast_as_with_real_serf(
         pool.run(cut_seconds * SECOND)
         assert len(pool.list_member_changes("failed")) == 50
         pool.heal()
-        times.append(pool.run_until(pool.do_all_agents_agree, 60 * SECOND) / SECOND)
+        times.append(pool.run_until(pool.is_membership_converged, 60 * SECOND) / SECOND)
     assert statistics.median(times) == pytest.approx(serf_seconds, abs=tolerance)
 
 
@@ -295,7 +295,7 @@ def heals(core: type[Gossip]) -> bool:
         pool.heal()
         try:
             pool.run_until(
-                pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 5, 30 * SECOND)
+                pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 5, 30 * SECOND)
             )
         except AssertionError:
             return False
@@ -319,7 +319,7 @@ def buries_nobody_after_a_heal(core: type[Gossip]) -> bool:
     pool.run(30 * SECOND)
     pool.heal()
     before = len(pool.list_member_changes("failed"))
-    pool.run_until(pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND))
+    pool.run_until(pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND))
     return len(pool.list_member_changes("failed")) == before
 
 

@@ -292,7 +292,7 @@ def test_real_agents_exchange_our_keys_and_we_theirs(tmp_path: Path) -> None:
             await serf.run("keys", "-use", NEW)
             assert [b64encode(key).decode() for key in ours.keys.keyring.keys] == [NEW, OLD]
             answers = await ours.send_query_and_collect_responses(
-                keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0
+                keys.REMOVE, keys.encode_keyring_request(bytes((1,)) * 16), 0
             )
             assert answers.asked == 2
             reports = {

@@ -20,7 +20,7 @@ def _pool(seed: int) -> Pool:
 
 def test_agents_that_were_acquainted_agree_and_own_what_they_change() -> None:
     pool = _pool(1)
-    assert pool.do_all_agents_agree()
+    assert pool.is_membership_converged()
     pool.deliver_input("n1", lambda core, now_ns: core.set_tags({"role": "other"}, now_ns))
     first, second = pool.get_core("n1").get_member("n1"), pool.get_core("n2").get_member("n1")
     assert first is not None and second is not None

@@ -155,7 +155,7 @@ def test_who_left_comes_back_under_its_name() -> None:
     pool.kill("n4")
     pool.start("n4")
     pool.join("n4", "n2")
-    pool.run_until(pool.do_all_agents_agree, 10 * SECOND)
+    pool.run_until(pool.is_membership_converged, 10 * SECOND)
 
 
 @pytest.mark.parametrize("down_seconds", [1, 20, 100])
@@ -170,7 +170,7 @@ def test_who_died_comes_back_at_its_address_above_its_old_incarnation(down_secon
     pool.start("n4", {"life": "second"})
     pool.join("n4", "n2")
     # A failed member at an address where something answers is also found by a reconnect.
-    pool.run_until(pool.do_all_agents_agree, 60 * SECOND)
+    pool.run_until(pool.is_membership_converged, 60 * SECOND)
     pool.run(5 * SECOND)
     for observer in ("n1", "n2", "n3"):
         member = pool.get_core(observer).get_member("n4")
@@ -186,7 +186,7 @@ def test_failed_members_are_tried_again_until_they_answer() -> None:
     pool.run(300 * SECOND)
     assert len(pool.list_member_changes("failed")) == 8
     pool.heal()
-    pool.run_until(pool.do_all_agents_agree, 60 * SECOND)
+    pool.run_until(pool.is_membership_converged, 60 * SECOND)
 
 
 def test_members_that_left_are_not_tried_again() -> None:

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from splitbrain.impl.gossip import MalformedMessage, StreamReader, serf_messages, stream, wire
 from splitbrain.impl.gossip.serf_messages import (
-    EventBucket,
     EventMessage,
+    EventsAtLamportTime,
     JoinIntent,
     LeaveIntent,
     SerfPushPullState,
@@ -248,7 +248,7 @@ def test_serf_messages_are_read_as_they_were_written(message: serf_messages.Mess
         st.lists(
             st.none()
             | st.builds(
-                EventBucket,
+                EventsAtLamportTime,
                 u64,
                 st.lists(st.tuples(st.text(max_size=9), st.binary(max_size=9)), max_size=3).map(tuple),
             ),

@@ -25,7 +25,7 @@ from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_leader,
 )
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated, RaftInvariants
 from splitbrain.impl.simulation.raft.settings import SimulationParameters
@@ -198,7 +198,7 @@ def test_a_server_that_leads_a_term_again_after_a_restart_is_seen() -> None:
     invariants = RaftInvariants()
     lives = [make_follower("1"), make_follower("1")]
     for core in lives:
-        make_leader(core)
+        promote_to_leader(core)
     invariants.record_start(lives[0])
     invariants.record_stop("1")
     with pytest.raises(PropertyViolated, match="again after a restart"):
@@ -299,9 +299,9 @@ def test_states_after_the_same_entry_are_equal() -> None:
 
 def test_a_read_is_not_older_than_its_question() -> None:
     invariants = applied()
-    invariants.check_read("1", invariants.committed_index, 3)
+    invariants.check_read_not_stale("1", invariants.committed_index, 3)
     with pytest.raises(PropertyViolated, match="Linearizable Read"):
-        invariants.check_read("1", invariants.committed_index, 2)
+        invariants.check_read_not_stale("1", invariants.committed_index, 2)
 
 
 def test_a_lease_that_outlives_its_leaders_time_is_seen() -> None:
@@ -313,11 +313,11 @@ def test_a_lease_that_outlives_its_leaders_time_is_seen() -> None:
 
     invariants = RaftInvariants(clock=lambda server: now_ns)
     old = make_follower("1", core=Sure)
-    make_leader(old)
+    promote_to_leader(old)
     drain_messages(old)
     invariants.record_start(old)
     new = make_follower("2", term=2)
-    make_leader(new)
+    promote_to_leader(new)
     with pytest.raises(PropertyViolated, match="Leader Lease"):
         invariants.record_start(new)
 
@@ -336,7 +336,7 @@ def test_a_lease_for_reads_of_a_leader_that_has_not_applied_what_was_acknowledge
         old.commit_index = 2
         invariants.check_core_state(old)
         new = make_follower("2", log=(1, 1), core=core)
-        make_leader(new)
+        promote_to_leader(new)
         drain_messages(new)
         with pytest.raises(PropertyViolated, match="Lease Reads") if seen else nullcontext():
             invariants.record_start(new)
@@ -373,7 +373,7 @@ def test_a_snapshot_is_taken_on_trust_only_at_the_beginning() -> None:
 def test_watching_reports_starts_inputs_and_what_is_applied() -> None:
     invariants = RaftInvariants()
     core = make_follower(configuration=make_configuration("1"), core=invariants.instrument_core_class(Raft))
-    make_leader(core)
+    promote_to_leader(core)
     drain_messages(core)
     assert invariants.leaders == {core.term: "1"}
     assert invariants.committed_index == core.last_index == 1

@@ -24,7 +24,7 @@ from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_leader,
 )
 
 CONFIG = Config()
@@ -37,7 +37,7 @@ def acknowledge(raft: Raft, source: str, index: int, heartbeat_round: int = 0, s
 
 def established(raft: Raft) -> int:
     """Elect it and have its no-op committed: the time."""
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     for voter in raft.configuration.voters:
         if voter != raft.id:
@@ -63,7 +63,7 @@ def test_a_leader_commits_a_no_op_at_the_start_of_its_term() -> None:
     """8: "Raft handles this by having each leader commit a blank no-op entry into the log at the start of its
     term." """
     raft = make_follower(log=(1,))
-    make_leader(raft)
+    promote_to_leader(raft)
     (entry,) = raft.take_effects().entries
     assert (entry.index, entry.term, entry.kind, entry.data) == (2, 2, EntryKind.NOOP, b"")
 
@@ -72,7 +72,7 @@ def test_a_read_waits_for_a_commit_of_the_leaders_own_term() -> None:
     """6.4: If the leader has not yet marked an entry from its current term committed, it waits until it has
     done so."""
     raft = make_follower(log=(1,))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     raft.read_index(1, now_ns)
     assert heartbeats(raft) == []
@@ -161,7 +161,7 @@ def test_the_lease_runs_from_when_the_answered_message_was_sent() -> None:
     """6.4.1: Once the leader's heartbeats were acknowledged by a majority of the cluster, the leader would
     extend its lease to start + election timeout / clock drift bound."""
     raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     assert not raft.is_lease_valid(now_ns)
     acknowledge(raft, "2", 1, sent_ns=now_ns)
@@ -178,7 +178,7 @@ def test_a_lease_is_good_for_reads_once_an_entry_of_the_own_term_is_applied() ->
     """6.4.1: a lease takes the place of the round of heartbeats (6.4, step 3). The leader must still have an
     entry of its term committed (step 1), and the state machine has to be as far (step 4)."""
     raft = make_follower(log=(1, 1))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     raft.receive(AppendReply("2", "1", raft.term, True, 2, 0, now_ns), now_ns)
     assert not raft.is_lease_valid(now_ns), "it is the only leader, but knows of no commit"
@@ -215,7 +215,7 @@ def test_who_refuses_entries_renews_the_lease_all_the_same() -> None:
 
 def test_a_lease_does_not_rest_on_non_voters() -> None:
     raft = make_follower(configuration=make_configuration("1", "2", "3", nonvoters=("4", "5")))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     acknowledge(raft, "4", 1, sent_ns=now_ns)
     acknowledge(raft, "5", 1, sent_ns=now_ns)
@@ -343,6 +343,6 @@ def test_only_another_voter_can_be_a_target(target: str) -> None:
 
 def test_the_only_voter_cannot_transfer_leadership() -> None:
     raft = make_follower(configuration=make_configuration("1", nonvoters=("2",)))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     with pytest.raises(TransferRefused, match="this cluster has no other voter"):
         raft.transfer_leadership(None, now_ns)

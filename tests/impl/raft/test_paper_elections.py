@@ -27,10 +27,10 @@ from splitbrain.impl.raft import (
 )
 from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
-    make_candidate,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_candidate,
+    promote_to_leader,
 )
 
 T = Config().heartbeat_timeout_ns
@@ -50,9 +50,11 @@ def test_a_server_with_a_smaller_term_adopts_the_larger_one_and_becomes_follower
     larger value. If a candidate or leader discovers that its term is out of date, it immediately reverts to
     follower state." """
     raft = make_follower(term=1)
-    now_ns = {Role.FOLLOWER: lambda _: LATER, Role.CANDIDATE: make_candidate, Role.LEADER: make_leader}[role](
-        raft
-    )
+    now_ns = {
+        Role.FOLLOWER: lambda _: LATER,
+        Role.CANDIDATE: promote_to_candidate,
+        Role.LEADER: promote_to_leader,
+    }[role](raft)
     assert raft.role is role
     raft.receive(AppendReply("2", "1", 9, rejected=True, index=0), now_ns)
     assert (raft.role, raft.term, raft.vote) == (Role.FOLLOWER, 9, None)
@@ -76,7 +78,7 @@ def test_a_refusal_of_a_past_term_does_not_pass_for_an_answer_of_the_present_one
     """A leader refused in its old term may lead the very term it was told of: rounds, leases and logs of the
     new one must not be touched."""
     raft = make_follower(term=1, log=(1, 1))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     before = raft.progress["2"].next_index
     raft.receive(AppendReply("2", "1", raft.term, rejected=True, index=0), now_ns)
@@ -116,7 +118,7 @@ def test_a_candidate_increments_its_term_votes_for_itself_and_asks_all_others() 
     """5.2: "To begin an election, a follower increments its current term and transitions to candidate state.
     It then votes for itself and issues RequestVote RPCs in parallel to each of the other servers." """
     raft = make_follower(term=1, log=(1,))
-    make_candidate(raft)
+    promote_to_candidate(raft)
     effects = raft.take_effects()
     assert (raft.role, raft.term, raft.vote) == (Role.CANDIDATE, 2, "1")
     assert effects.hard_state == HardState(2, "1")
@@ -128,7 +130,7 @@ def test_a_candidate_wins_with_the_votes_of_a_majority() -> None:
     """5.2: "A candidate wins an election if it receives votes from a majority of the servers in the full
     cluster for the same term." """
     raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     drain_messages(raft)
     raft.receive(VoteReply("2", "1", 2, granted=True), now_ns)
     raft.receive(VoteReply("2", "1", 2, granted=True), now_ns)
@@ -141,7 +143,7 @@ def test_a_candidate_wins_with_the_votes_of_a_majority() -> None:
 def test_votes_of_another_term_do_not_count() -> None:
     """5.2: "... for the same term." """
     raft = make_follower(term=3)
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     drain_messages(raft)
     raft.receive(VoteReply("2", "1", 3, granted=True), now_ns)
     assert raft.role is Role.CANDIDATE
@@ -151,7 +153,7 @@ def test_a_candidate_counts_its_own_vote_only_once_it_is_on_disk() -> None:
     """Figure 2: currentTerm and votedFor are "updated on stable storage before responding to RPCs"; being
     elected by one's own vote is no different."""
     raft = make_follower(configuration=make_configuration("1"))
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     effects = raft.take_effects()
     assert raft.leader is None
     raft.on_synced(effects.batch, now_ns)
@@ -191,7 +193,7 @@ def test_a_new_leader_tells_everybody_to_prevent_new_elections() -> None:
     """5.2: "Once a candidate wins an election, it becomes leader. It then sends heartbeat messages to all of
     the other servers to establish its authority and prevent new elections." Ours carry the no-op already."""
     raft = make_follower()
-    make_leader(raft)
+    promote_to_leader(raft)
     sent = [message for message in drain_messages(raft) if isinstance(message, AppendEntries)]
     assert [message.target for message in sent] == ["2", "3"]
 
@@ -200,7 +202,7 @@ def test_a_candidate_that_hears_from_the_leader_of_its_term_returns_to_follower(
     """5.2: "If the leader's term (included in its RPC) is at least as large as the candidate's current term,
     then the candidate recognizes the leader as legitimate and returns to follower state." """
     raft = make_follower()
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     raft.receive(heartbeat("2", "1", 2), now_ns)
     assert (raft.role, raft.leader) == (Role.FOLLOWER, "2")
 
@@ -209,7 +211,7 @@ def test_a_candidate_ignores_a_leader_of_a_smaller_term() -> None:
     """5.2: "If the term in the RPC is smaller than the candidate's current term, then the candidate rejects
     the RPC and continues in candidate state." """
     raft = make_follower()
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     raft.receive(heartbeat("2", "1", 1), now_ns)
     assert raft.role is Role.CANDIDATE
 
@@ -218,9 +220,9 @@ def test_a_candidate_without_a_result_times_out_and_starts_over() -> None:
     """5.2: "When this happens, each candidate will time out and start a new election by incrementing its term
     and initiating another round of RequestVote RPCs." Here it asks for pre-votes first."""
     raft = make_follower()
-    make_candidate(raft)
+    promote_to_candidate(raft)
     assert raft.term == 2
-    make_candidate(raft)
+    promote_to_candidate(raft)
     assert (raft.role, raft.term) == (Role.CANDIDATE, 3)
 
 
@@ -296,7 +298,7 @@ def test_a_server_that_cannot_win_does_not_raise_its_term() -> None:
 def test_a_pre_vote_is_not_a_vote() -> None:
     """Late pre-vote replies must not elect: they promise nothing."""
     raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     drain_messages(raft)
     for voter in "2345":
         raft.receive(PreVoteReply(voter, "1", raft.term, granted=True), now_ns)
@@ -335,7 +337,7 @@ def test_who_heard_the_leader_lately_takes_no_part_in_an_election(
 def test_a_leader_takes_no_part_in_an_election() -> None:
     """4.2.3: it hears itself. (If it were cut off, it would step down by check-quorum.)"""
     raft = make_follower()
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     raft.receive(RequestVote("3", "1", 9, 9, 9), now_ns)
     assert (raft.role, drain_messages(raft)) == (Role.LEADER, [])
@@ -365,7 +367,7 @@ def test_a_leader_that_does_not_hear_a_quorum_within_the_lease_steps_down() -> N
     """Thesis 6.2: a leader in Raft steps down if an election timeout elapses without a successful round of
     heartbeats to a majority of its cluster; as in hashicorp/raft, the leader lease timeout is the time."""
     raft = make_follower()
-    elected_ns = make_leader(raft)
+    elected_ns = promote_to_leader(raft)
     drain_messages(raft)
     while raft.role is Role.LEADER:
         now_ns = raft.deadline_ns
@@ -377,7 +379,7 @@ def test_a_leader_that_does_not_hear_a_quorum_within_the_lease_steps_down() -> N
 
 def test_a_leader_that_hears_a_quorum_stays() -> None:
     raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
-    make_leader(raft)
+    promote_to_leader(raft)
     for _ in range(100):
         raft.tick(raft.deadline_ns)
         for message in drain_messages(raft):
@@ -389,7 +391,7 @@ def test_a_leader_that_hears_a_quorum_stays() -> None:
 def alone(raft: Raft, pause_ns: int, times: int = 1) -> int:
     """For how long an established leader goes on that hears nobody any more, and stands still so often for so
     long."""
-    make_leader(raft)
+    promote_to_leader(raft)
     for message in drain_messages(raft):
         if isinstance(message, AppendEntries):
             reply = AppendReply(message.target, "1", raft.term, False, 0, sent_ns=message.sent_ns)

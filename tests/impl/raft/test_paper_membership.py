@@ -30,10 +30,10 @@ from splitbrain.impl.raft import (
 from splitbrain.impl.raft.membership import apply_change
 from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
-    make_candidate,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_candidate,
+    promote_to_leader,
 )
 
 LATER = 10 * Config().heartbeat_timeout_ns
@@ -44,7 +44,7 @@ def acknowledge(raft: Raft, source: str, index: int) -> None:
 
 
 def established(raft: Raft) -> int:
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     for voter in raft.configuration.voters:
         if voter != raft.id:
@@ -103,7 +103,7 @@ def test_a_change_waits_for_a_commit_of_the_leaders_own_term() -> None:
     """The correction of 4.1 (raft-dev, 2015-07-10): a leader may not append a new configuration entry
     until it has committed an entry from its current term."""
     raft = make_follower()
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     with pytest.raises(ConfigurationChangeRefused, match="not yet committed an entry of its term"):
         raft.propose_configuration(AddVoter("4", "10.0.0.4:8300"), now_ns)
@@ -113,7 +113,7 @@ def test_the_leader_counts_votes_and_replicas_by_its_own_latest_configuration() 
     """4.1: Raft servers use the latest configuration in their log, committed or not; so a non-voter's vote,
     or a stranger's, is none."""
     raft = make_follower(configuration=make_configuration("1", "2", "3", nonvoters=("4",)))
-    now_ns = make_candidate(raft)
+    now_ns = promote_to_candidate(raft)
     drain_messages(raft)
     for stranger in "49":
         raft.receive(VoteReply(stranger, "1", 2, granted=True), now_ns)
@@ -130,7 +130,7 @@ def test_non_voters_receive_the_log() -> None:
     """4.2.1: a new server joins the cluster as a non-voting member. The leader replicates log entries to it,
     but it is not yet counted towards majorities."""
     raft = make_follower(configuration=make_configuration("1", "2", "3", nonvoters=("4",)))
-    make_leader(raft)
+    promote_to_leader(raft)
     assert [message.target for message in drain_messages(raft)] == ["2", "3", "4"]
 
 

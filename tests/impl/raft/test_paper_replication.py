@@ -21,7 +21,7 @@ from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_leader,
 )
 from splitbrain.impl.simulation.raft.settings import Faults, SimulationParameters
 from splitbrain.impl.simulation.raft.simulation import Simulation
@@ -62,7 +62,7 @@ def test_the_leader_appends_a_command_and_sends_it_in_parallel_to_all_others() -
     """5.3: "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs in
     parallel to each of the other servers to replicate the entry." """
     raft = make_follower()
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     index = raft.propose(b"command", now_ns)
     effects = raft.take_effects()
@@ -76,7 +76,7 @@ def test_the_leader_appends_a_command_and_sends_it_in_parallel_to_all_others() -
 def test_proposals_between_two_takes_share_a_message_and_a_sync() -> None:
     """10.2.2 of the thesis: batching."""
     raft = make_follower()
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     for _ in range(64):
         raft.propose(b"command", now_ns)
@@ -89,7 +89,7 @@ def test_entries_are_sent_without_waiting_for_answers_up_to_the_limit() -> None:
     acknowledged, assuming that it succeeds."""
     config = Config(append_in_flight_max=3)
     raft = make_follower(config=config)
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     sent = []
     for _ in range(5):
@@ -105,7 +105,7 @@ def test_entries_are_sent_without_waiting_for_answers_up_to_the_limit() -> None:
 def test_a_message_holds_no_more_than_the_limits_allow() -> None:
     config = Config(append_entries_max=3, append_bytes_max=10)
     raft = make_follower(configuration=make_configuration("1", "2"), config=config)
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     for size in (1, 1, 1, 1, 6, 6, 99):
         raft.propose(b"x" * size, now_ns)
@@ -117,7 +117,7 @@ def test_an_entry_is_committed_once_it_is_on_a_majority() -> None:
     """5.3: "A log entry is committed once the leader that created the entry has replicated it on a majority
     of the servers." """
     raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
-    make_leader(raft)
+    promote_to_leader(raft)
     drain_messages(raft)
     acknowledge(raft, "2", 1)
     assert raft.commit_index == 0
@@ -130,7 +130,7 @@ def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
     """10.2.1 of the thesis: the leader may even commit an entry before it has been written to its own
     disk, if a majority of followers have written it to their disks - and not otherwise."""
     raft = make_follower()
-    make_leader(raft)
+    promote_to_leader(raft)
     effects = raft.take_effects()
     acknowledge(raft, "2", 1)
     assert raft.commit_index == 0
@@ -138,7 +138,7 @@ def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
     assert raft.commit_index == 1
 
     raft = make_follower()
-    make_leader(raft)
+    promote_to_leader(raft)
     raft.take_effects()
     acknowledge(raft, "2", 1)
     acknowledge(raft, "3", 1)
@@ -149,7 +149,7 @@ def test_committing_an_entry_commits_all_before_it() -> None:
     """5.3: "This also commits all preceding entries in the leader's log, including entries created by
     previous leaders." """
     raft = make_follower(term=2, log=(1, 2, 2))
-    make_leader(raft)
+    promote_to_leader(raft)
     drain_messages(raft)
     acknowledge(raft, "3", 4)
     assert [e.index for e in raft.take_effects().apply] == [1, 2, 3, 4]
@@ -160,7 +160,7 @@ def test_followers_learn_of_commits_from_the_next_message() -> None:
     index in future AppendEntries RPCs (including heartbeats) so that the other servers eventually find
     out." """
     raft = make_follower()
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     acknowledge(raft, "2", 1)
     raft.tick(raft.deadline_ns)
@@ -173,7 +173,7 @@ def test_a_slow_follower_is_tried_until_it_has_all_entries() -> None:
     AppendEntries RPCs indefinitely (even after it has responded to the client) until all followers
     eventually store all log entries." """
     raft = make_follower()
-    make_leader(raft)
+    promote_to_leader(raft)
     drain_messages(raft)
     for _ in range(30):
         raft.tick(raft.deadline_ns)
@@ -188,7 +188,7 @@ def test_a_slow_follower_is_tried_until_it_has_all_entries() -> None:
 def test_a_silent_follower_gets_no_entries_until_it_answers() -> None:
     """Sending on in the hope that all arrives is for followers that answer."""
     raft = make_follower()
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     while raft._now_ns < now_ns + 2 * Config().heartbeat_timeout_ns:
         raft.tick(raft.deadline_ns)
@@ -250,7 +250,7 @@ def test_the_leader_makes_every_log_of_figure_7_equal_its_own(name: str) -> None
     per term in conflict."""
     ahead = make_follower("1", term=7, log=FIGURE_7_LEADER)
     behind = make_follower("2", term=7, log=FIGURE_7[name])
-    now_ns = make_leader(ahead)
+    now_ns = promote_to_leader(ahead)
     rejections = 0
     for _ in range(20):
         for message in drain_messages(ahead):
@@ -339,7 +339,7 @@ def test_a_committed_entry_is_never_replaced() -> None:
 
 def test_a_follower_that_acknowledges_what_was_never_sent_is_an_invariant_violation() -> None:
     raft = make_follower()
-    make_leader(raft)
+    promote_to_leader(raft)
     with pytest.raises(InvariantViolation, match="2 acknowledged entry 99"):
         acknowledge(raft, "2", 99)
 
@@ -365,7 +365,7 @@ def test_only_entries_of_the_own_term_are_committed_by_counting() -> None:
     the leader's current term are committed by counting replicas; once an entry from the current term has been
     committed in this way, then all prior entries are committed indirectly" (Figure 8)."""
     raft = make_follower(term=3, log=(1, 2))
-    make_leader(raft)
+    promote_to_leader(raft)
     drain_messages(raft)
     acknowledge(raft, "2", 2)
     acknowledge(raft, "3", 2)
@@ -377,7 +377,7 @@ def test_only_entries_of_the_own_term_are_committed_by_counting() -> None:
 def test_a_leader_never_changes_its_own_log_but_at_the_end() -> None:
     """5.3 (Leader Append-Only): "a leader never overwrites or deletes entries in its log"."""
     raft = make_follower(term=3, log=(1, 2))
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     raft.receive(append(3, (0, 0), 3, 3), now_ns)
     assert (raft.role, terms_of(raft)) == (Role.LEADER, [1, 2, 4])
 

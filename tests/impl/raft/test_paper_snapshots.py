@@ -27,7 +27,7 @@ from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_leader,
 )
 
 LATER = 10 * Config().heartbeat_timeout_ns
@@ -43,7 +43,7 @@ def chunk(
 def committed(length: int, config: Config) -> tuple[Raft, int]:
     """A leader whose log of `length` entries is committed and applied; "3" has nothing of it."""
     raft = make_follower(term=1, log=(1,) * (length - 1), config=config)
-    now_ns = make_leader(raft)
+    now_ns = promote_to_leader(raft)
     drain_messages(raft)
     raft.receive(AppendReply("2", "1", raft.term, rejected=False, index=length), now_ns)
     drain_messages(raft)

@@ -28,7 +28,7 @@ from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
     make_configuration,
     make_follower,
-    make_leader,
+    promote_to_leader,
 )
 
 
@@ -60,7 +60,7 @@ def test_figure_8_loses_nothing_that_was_applied(core: type[Raft], is_lost: bool
     which has an entry of term 3 there, is elected by S2, S3 and S4: figure 8 (d)."""
     five = make_configuration("1", "2", "3", "4", "5")
     s1 = make_follower("1", five, term=3, log=(1, 2), core=core)
-    make_leader(s1)
+    promote_to_leader(s1)
     drain_messages(s1)
     assert s1.term == 4
     acknowledge(s1, "2", 2)
@@ -79,7 +79,7 @@ def test_a_power_cut_before_the_leaders_sync_loses_nothing_that_was_applied(
 ) -> None:
     """S1 leads, S2 has its entry on disk, S1 has not, and loses power. S1 and S3 go on without S2."""
     s1 = make_follower("1", core=core)
-    now_ns = make_leader(s1)
+    now_ns = promote_to_leader(s1)
     drain_messages(s1)
     acknowledge(s1, "2", 1)
     index = s1.propose(b"command", now_ns)
@@ -122,7 +122,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
     config = Config()
     s1, s2 = make_follower("1", log=(1,), core=core), make_follower("2", log=(1,), core=core)
     s2._random = Soonest()
-    start_ns = make_leader(s1)
+    start_ns = promote_to_leader(s1)
     deliver(s1, s2, start_ns)
     deliver(s2, s1, start_ns)
     drain_messages(s1)

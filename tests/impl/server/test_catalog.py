@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, GetNodeWithServicesAndChecks, Node, Register
-from splitbrain.impl.features.catalog.members import make_reconcile_command
+from splitbrain.impl.features.catalog.members import make_catalog_sync_command
 from splitbrain.impl.features.kv import Acquire
 from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, expire_sessions
 from splitbrain.impl.gossip import Member
@@ -190,5 +190,5 @@ def test_tags_of_a_member_may_be_anything() -> None:
     """One with a port that is no number ended each leader in turn."""
     tags = {"role": "consul", "dc": "dc1", "id": "x", "port": "x"}
     member = Member("odd", ("10.0.0.9", 8301), tags, "alive", False, 1, (1, 5, 2, 2, 5, 4), 0)
-    change = make_reconcile_command(states.empty().store, member)
+    change = make_catalog_sync_command(states.empty().store, member)
     assert isinstance(change, Register) and change.services == ()

@@ -35,7 +35,7 @@ from splitbrain.impl.server.driver import (
     APPLIED_BYTES_AT_ONCE,
     SNAPSHOT_TURN_NS,
     Driver,
-    compute_time_until_snapshot_turn_ns,
+    compute_snapshot_delay_ns,
 )
 from splitbrain.impl.state import StateMachine, encode_command
 from splitbrain.impl.storage import DiskFailed, Storage
@@ -149,10 +149,10 @@ async def test_nothing_is_acknowledged_before_it_is_on_disk() -> None:
         proposal = await disk.hold(driver.propose(set_command("key")))
         done, _ = await asyncio.wait([proposal], timeout=0.1)
         assert not done
-        assert kv.get_index_and_pair(driver.machine.store, "key")[1] is None, "nor is it applied"
+        assert kv.get_pair_with_index(driver.machine.store, "key")[1] is None, "nor is it applied"
         disk.may_flush.set()
         assert await proposal is True
-        assert kv.get_index_and_pair(driver.machine.store, "key")[1] is not None
+        assert kv.get_pair_with_index(driver.machine.store, "key")[1] is not None
 
 
 async def test_one_flush_covers_all_that_gathered_during_another() -> None:
@@ -171,7 +171,7 @@ async def test_commands_are_applied_in_the_order_in_which_they_were_proposed() -
     async with leading(MemoryDisk()) as driver:
         proposals = [driver.propose(set_command("key", b"%d" % number)) for number in range(50)]
         await asyncio.gather(*proposals)
-        pair = kv.get_index_and_pair(driver.machine.store, "key")[1]
+        pair = kv.get_pair_with_index(driver.machine.store, "key")[1]
         assert pair is not None
         assert pair.value == b"49"
 
@@ -280,7 +280,7 @@ async def test_a_confirmed_read_sees_what_was_acknowledged_before_it() -> None:
         for number in range(10):
             await driver.propose(set_command("key", b"%d" % number))
             await driver.wait_for_read_barrier()
-            pair = kv.get_index_and_pair(driver.machine.store, "key")[1]
+            pair = kv.get_pair_with_index(driver.machine.store, "key")[1]
             assert pair is not None
             assert pair.value == b"%d" % number
 
@@ -394,7 +394,7 @@ async def test_a_long_command_keeps_its_place_and_nobody_from_the_leader() -> No
         machine.ready = True
         assert await asyncio.gather(*proposals) == [True] * 3
         await barrier
-        written = [kv.get_index_and_pair(machine.store, key)[0] for key in ("a", "long", "b")]
+        written = [kv.get_pair_with_index(machine.store, key)[0] for key in ("a", "long", "b")]
         assert written == sorted(written)
 
 
@@ -501,6 +501,6 @@ def test_servers_take_turns_at_large_snapshots() -> None:
     configuration = Configuration(tuple(Server(name, f"{name}:8300") for name in "abc"))
     for due_ns in range(0, 4 * SNAPSHOT_TURN_NS, SNAPSHOT_TURN_NS // 7):
         first, second, third = sorted(
-            compute_time_until_snapshot_turn_ns(name, configuration, due_ns) for name in "abc"
+            compute_snapshot_delay_ns(name, configuration, due_ns) for name in "abc"
         )
         assert 0 <= first < SNAPSHOT_TURN_NS == second - first == third - second

@@ -230,7 +230,7 @@ async def test_a_change_is_on_disk_before_it_counts_and_before_anybody_hears_of_
     assert await pool.load_or_create_keyring()
     disk.let_go.clear()
     answer = asyncio.create_task(
-        pool.handle_keyring_query(keys.INSTALL, keys.encode_request(bytes((2,)) * 32))
+        pool.handle_keyring_query(keys.INSTALL, keys.encode_keyring_request(bytes((2,)) * 32))
     )
     await asyncio.sleep(0)
     assert len(pool.keyring.keys) == 1 and not answer.done()
@@ -239,7 +239,9 @@ async def test_a_change_is_on_disk_before_it_counts_and_before_anybody_hears_of_
     assert not (await answer).succeeded
     assert len(pool.keyring.keys) == 1
     disk.fails = False
-    assert (await pool.handle_keyring_query(keys.INSTALL, keys.encode_request(bytes((2,)) * 32))).succeeded
+    assert (
+        await pool.handle_keyring_query(keys.INSTALL, keys.encode_keyring_request(bytes((2,)) * 32))
+    ).succeeded
     again, _ = pool_keys(tmp_path)
     assert await again.load_or_create_keyring()
     assert again.keyring.keys == pool.keyring.keys
@@ -252,7 +254,8 @@ async def test_two_keys_that_are_installed_at_once_are_both_there(tmp_path: Path
     disk.let_go.clear()
     new = [bytes((number,)) * 32 for number in (2, 3)]
     answers = [
-        asyncio.create_task(pool.handle_keyring_query(keys.INSTALL, keys.encode_request(key))) for key in new
+        asyncio.create_task(pool.handle_keyring_query(keys.INSTALL, keys.encode_keyring_request(key)))
+        for key in new
     ]
     await asyncio.sleep(0)
     disk.let_go.set()
@@ -274,5 +277,5 @@ async def test_a_keyring_file_that_is_none_is_an_error_that_names_it(tmp_path: P
 async def test_without_a_keyring_file_nothing_is_written(tmp_path: Path) -> None:
     pool, disk = pool_keys(tmp_path, disable_keyring_file=True)
     assert await pool.load_or_create_keyring()  # the disk would hold it
-    assert (await pool.handle_keyring_query(keys.INSTALL, keys.encode_request(bytes(16)))).succeeded
+    assert (await pool.handle_keyring_query(keys.INSTALL, keys.encode_keyring_request(bytes(16)))).succeeded
     assert not disk.let_go.is_set()

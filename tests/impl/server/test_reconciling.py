@@ -81,7 +81,7 @@ def test_a_newcomer_votes_once_it_has_been_healthy_for_long_enough(ill: dict[str
     probation = NonVoterStabilityTracker(0, 0)
 
     def passes(newcomer: NonVoterHealth, second: int) -> bool:
-        return bool(probation.record_health_and_find_promotable([newcomer], RULES, second * SECOND_NS))
+        return bool(probation.update_promotable_servers([newcomer], RULES, second * SECOND_NS))
 
     assert not passes(replace(HEALTHY, **ill), 20)  # type: ignore[arg-type]
     assert not passes(HEALTHY, 21)
@@ -93,9 +93,7 @@ def test_a_newcomer_votes_once_it_has_been_healthy_for_long_enough(ill: dict[str
 
 def test_a_new_leader_takes_who_is_healthy_now() -> None:
     """Else a young cluster had to wait."""
-    assert NonVoterStabilityTracker(0, 0).record_health_and_find_promotable([HEALTHY], RULES, SECOND_NS) == {
-        "d"
-    }
-    assert not NonVoterStabilityTracker(0, 0).record_health_and_find_promotable(
+    assert NonVoterStabilityTracker(0, 0).update_promotable_servers([HEALTHY], RULES, SECOND_NS) == {"d"}
+    assert not NonVoterStabilityTracker(0, 0).update_promotable_servers(
         [replace(HEALTHY, missing=251)], RULES, SECOND_NS
     )

@@ -19,10 +19,10 @@ from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.real_ports import make_system_ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import AnnounceDecision
-from splitbrain.impl.settings.files import validate_and_flatten
+from splitbrain.impl.settings.files import flatten_and_validate_settings
 from splitbrain.impl.tls.settings import (
     InvalidTlsConfig,
-    ProtocolConfig,
+    ProtocolTlsConfig,
     TlsConfig,
     TlsContexts,
     read_tls_config,
@@ -237,7 +237,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
 
 
 def settings(given: dict[str, Any]) -> TlsConfig:
-    read_here = validate_and_flatten(given, "here", [])
+    read_here = flatten_and_validate_settings(given, "here", [])
     return read_tls_config(read_here.get)
 
 
@@ -252,8 +252,8 @@ def test_a_door_takes_its_own_settings_then_the_defaults_then_the_old_keys() -> 
             "verify_server_hostname": True,
         }
     )
-    assert config.internal_rpc == ProtocolConfig(ca_file="old", cert_file="default", verify_incoming=True)
-    assert config.https == ProtocolConfig(ca_file="old", cert_file="own", verify_incoming=False)
+    assert config.internal_rpc == ProtocolTlsConfig(ca_file="old", cert_file="default", verify_incoming=True)
+    assert config.https == ProtocolTlsConfig(ca_file="old", cert_file="own", verify_incoming=False)
     assert config.verify_server_hostname
 
 
@@ -262,10 +262,10 @@ def test_servers_are_judged_by_the_authorities_that_were_named_for_them_alone(
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", foreign.file)  # whom this machine trusts otherwise
     (tmp_path / "foreign.pem").write_bytes(Path(foreign.file).read_bytes())
-    https = ProtocolConfig(ca_file=foreign.file)
+    https = ProtocolTlsConfig(ca_file=foreign.file)
 
     def trusted(ca_file: str = "", ca_path: str = "") -> list[str]:
-        door = ProtocolConfig(verify_outgoing=True, ca_file=ca_file, ca_path=ca_path)
+        door = ProtocolTlsConfig(verify_outgoing=True, ca_file=ca_file, ca_path=ca_path)
         context = TlsContexts(TlsConfig(internal_rpc=door, https=https)).rpc_out
         assert context is not None and context.verify_mode is ssl.CERT_REQUIRED
         found = cast(Any, context.get_ca_certs())
@@ -280,19 +280,19 @@ def test_servers_are_judged_by_the_authorities_that_were_named_for_them_alone(
 def test_settings_that_would_seem_to_protect_are_refused(ours: Authority, foreign: Authority) -> None:
     good = ours.door("a")
     wrong: dict[str, Callable[[], object]] = {
-        r"tls.internal_rpc.verify_incoming: no CA": lambda: ProtocolConfig(verify_incoming=True),
-        r"tls.internal_rpc.verify_incoming: needs a cert": lambda: ProtocolConfig(
+        r"tls.internal_rpc.verify_incoming: no CA": lambda: ProtocolTlsConfig(verify_incoming=True),
+        r"tls.internal_rpc.verify_incoming: needs a cert": lambda: ProtocolTlsConfig(
             ca_file=ours.file, verify_incoming=True
         ),
-        r"tls.internal_rpc.verify_outgoing: no CA": lambda: ProtocolConfig(verify_outgoing=True),
+        r"tls.internal_rpc.verify_outgoing: no CA": lambda: ProtocolTlsConfig(verify_outgoing=True),
         r"cert_file, key_file: .*: key values mismatch": lambda: replace(good, key_file=foreign.sign("a")[1]),
-        r"ca_file: missing.pem: No such file": lambda: ProtocolConfig(
+        r"ca_file: missing.pem: No such file": lambda: ProtocolTlsConfig(
             ca_file="missing.pem", verify_outgoing=True
         ),
     }
     for text, door in wrong.items():
         with pytest.raises(InvalidTlsConfig, match=text):
-            TlsContexts(TlsConfig(internal_rpc=cast(ProtocolConfig, door())))
+            TlsContexts(TlsConfig(internal_rpc=cast(ProtocolTlsConfig, door())))
     with pytest.raises(InvalidTlsConfig, match="tls_min_version: 'SSLv3' is none of"):
         settings({"tls_min_version": "SSLv3"})
     with pytest.raises(InvalidTlsConfig, match="tls_cipher_suites: 'RC4' is none of"):

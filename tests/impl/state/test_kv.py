@@ -34,21 +34,21 @@ def apply(state: StateMachine, command: AnyCommand) -> Any:
 
 def test_a_key_has_the_index_that_created_it_and_the_one_that_last_changed_it() -> None:
     state = machine(Set("a", b"1", flags=7), Set("b", b"2"), Set("a", b"3", flags=2**64 - 1))
-    assert kv.get_index_and_pair(state.store, "a") == (
+    assert kv.get_pair_with_index(state.store, "a") == (
         3,
         Pair("a", b"3", 2**64 - 1, create_index=1, modify_index=3),
     )
-    assert kv.get_index_and_pair(state.store, "b") == (2, Pair("b", b"2", 0, create_index=2, modify_index=2))
+    assert kv.get_pair_with_index(state.store, "b") == (2, Pair("b", b"2", 0, create_index=2, modify_index=2))
 
 
 def test_writing_what_is_there_changes_no_index() -> None:
     state = machine(Set("a", b"1"), Set("b", b"2"))
     assert apply(state, Set("a", b"1"))
     assert apply(state, CompareAndSet("a", b"1", modify_index=1))
-    assert kv.get_index_and_pair(state.store, "a")[0] == 1
+    assert kv.get_pair_with_index(state.store, "a")[0] == 1
     assert state.store[PAIRS].index == 2
     assert apply(state, Set("a", b"1", flags=1))
-    assert kv.get_index_and_pair(state.store, "a")[0] == 5
+    assert kv.get_pair_with_index(state.store, "a")[0] == 5
 
 
 def test_compare_and_set_is_decided_by_the_modify_index_and_0_means_no_such_key() -> None:
@@ -56,10 +56,10 @@ def test_compare_and_set_is_decided_by_the_modify_index_and_0_means_no_such_key(
     assert not apply(state, CompareAndSet("a", b"x", modify_index=0))
     assert not apply(state, CompareAndSet("a", b"x", modify_index=2))
     assert not apply(state, CompareAndSet("b", b"x", modify_index=1))
-    assert kv.get_index_and_pairs_with_prefix(state.store, "") == (1, [Pair("a", b"1", 0, 1, 1)])
+    assert kv.list_pairs_with_index(state.store, "") == (1, [Pair("a", b"1", 0, 1, 1)])
     assert apply(state, CompareAndSet("a", b"2", modify_index=1, flags=3))
     assert apply(state, CompareAndSet("b", b"1", modify_index=0))
-    assert kv.get_index_and_pairs_with_prefix(state.store, "") == (
+    assert kv.list_pairs_with_index(state.store, "") == (
         6,
         [Pair("a", b"2", 3, 1, 5), Pair("b", b"1", 0, 6, 6)],
     )
@@ -83,36 +83,36 @@ def test_deleting_what_is_not_there_is_true_and_changes_no_index() -> None:
 
 def test_a_missing_key_has_the_index_of_the_newest_change_anywhere() -> None:
     state = machine(Set("a", b"1"), Set("b", b"2"), Delete("a"))
-    assert kv.get_index_and_pair(state.store, "a") == (3, None)
-    assert kv.get_index_and_pair(state.store, "never") == (3, None)
+    assert kv.get_pair_with_index(state.store, "a") == (3, None)
+    assert kv.get_pair_with_index(state.store, "never") == (3, None)
 
 
 def test_an_empty_store_has_index_0() -> None:
-    assert kv.get_index_and_pair(states.empty().store, "a") == (0, None)
-    assert kv.get_index_and_pairs_with_prefix(states.empty().store, "a") == (0, [])
-    assert kv.get_index_and_pairs_with_prefix(states.empty().store, "") == (0, [])
+    assert kv.get_pair_with_index(states.empty().store, "a") == (0, None)
+    assert kv.list_pairs_with_index(states.empty().store, "a") == (0, [])
+    assert kv.list_pairs_with_index(states.empty().store, "") == (0, [])
 
 
 def test_a_prefix_has_the_highest_index_in_it() -> None:
     state = machine(Set("a/1", b""), Set("a/2", b""), Set("b", b""))
-    assert kv.get_index_and_pairs_with_prefix(state.store, "a/")[0] == 2
-    assert kv.get_index_and_pairs_with_prefix(state.store, "a/1")[0] == 1
-    assert kv.get_index_and_pairs_with_prefix(state.store, "c")[0] == 3
-    assert kv.get_index_and_pairs_with_prefix(state.store, "")[0] == 3
+    assert kv.list_pairs_with_index(state.store, "a/")[0] == 2
+    assert kv.list_pairs_with_index(state.store, "a/1")[0] == 1
+    assert kv.list_pairs_with_index(state.store, "c")[0] == 3
+    assert kv.list_pairs_with_index(state.store, "")[0] == 3
 
 
 def test_the_index_of_a_prefix_does_not_fall_when_its_newest_key_is_deleted() -> None:
     state = machine(Set("a/1", b""), Set("a/2", b""), Delete("a/2"))
-    assert kv.get_index_and_pairs_with_prefix(state.store, "a/") == (3, [Pair("a/1", b"", 0, 1, 1)])
+    assert kv.list_pairs_with_index(state.store, "a/") == (3, [Pair("a/1", b"", 0, 1, 1)])
 
 
 def test_reaping_forgets_deletions_up_to_an_index() -> None:
     state = machine(Set("a/1", b""), Set("a/2", b""), Set("a/3", b""), Delete("a/2"), Delete("a/3"))
     apply(state, ReapTombstones(4))
-    assert (len(state.store[TOMBSTONES]), kv.get_index_and_pairs_with_prefix(state.store, "a/")[0]) == (1, 5)
+    assert (len(state.store[TOMBSTONES]), kv.list_pairs_with_index(state.store, "a/")[0]) == (1, 5)
     apply(state, ReapTombstones(5))
-    assert (len(state.store[TOMBSTONES]), kv.get_index_and_pairs_with_prefix(state.store, "a/")[0]) == (0, 1)
-    assert kv.get_index_and_pair(state.store, "a/2") == (5, None)
+    assert (len(state.store[TOMBSTONES]), kv.list_pairs_with_index(state.store, "a/")[0]) == (0, 1)
+    assert kv.get_pair_with_index(state.store, "a/2") == (5, None)
 
 
 def test_deleting_a_tree_leaves_one_tombstone_and_touches_nothing_else() -> None:
@@ -121,15 +121,15 @@ def test_deleting_a_tree_leaves_one_tombstone_and_touches_nothing_else() -> None
     )
     assert kv.list_keys(state.store, "") == (6, ["a", "b"])
     assert len(state.store[TOMBSTONES]) == 1
-    assert kv.get_index_and_pairs_with_prefix(state.store, "a")[0] == 6
-    assert kv.get_index_and_pairs_with_prefix(state.store, "a/1")[0] == 6
-    assert kv.get_index_and_pair(state.store, "a")[0] == 1
+    assert kv.list_pairs_with_index(state.store, "a")[0] == 6
+    assert kv.list_pairs_with_index(state.store, "a/1")[0] == 6
+    assert kv.get_pair_with_index(state.store, "a")[0] == 1
 
 
 def test_deleting_everything_needs_no_tombstone() -> None:
     state = machine(Set("a/1", b""), Delete("a/1"), Set("b", b""), DeleteTree(""))
     assert (len(state.store[PAIRS]), len(state.store[TOMBSTONES])) == (0, 0)
-    assert kv.get_index_and_pairs_with_prefix(state.store, "a/") == (4, [])
+    assert kv.list_pairs_with_index(state.store, "a/") == (4, [])
 
 
 def test_keys_sort_as_their_utf_8_bytes_do() -> None:

@@ -183,7 +183,7 @@ class KVComparison(RuleBasedStateMachine):
         assert self.state.last_applied == self.index
         assert self.state.store[PAIRS].index == max(self.changes)
         for key in KEYS:
-            index, pair = kv.get_index_and_pair(self.state.store, key)
+            index, pair = kv.get_pair_with_index(self.state.store, key)
             row = self.rows.get(key)
             if row is None:
                 assert (index, pair) == (max(self.changes), None)
@@ -193,7 +193,7 @@ class KVComparison(RuleBasedStateMachine):
                 assert index == pair.modify_index == row.modify_index
             self.check_progress("key", key, index, pair)
         for prefix in PREFIXES:
-            index, pairs = kv.get_index_and_pairs_with_prefix(self.state.store, prefix)
+            index, pairs = kv.list_pairs_with_index(self.state.store, prefix)
             assert [pair.key for pair in pairs] == sorted(key for key in self.rows if key.startswith(prefix))
             assert index >= max((pair.modify_index for pair in pairs), default=0)
             assert index <= max(self.changes)

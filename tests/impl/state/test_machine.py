@@ -112,7 +112,7 @@ def test_a_restored_snapshot_is_the_same_state_with_nothing_left_of_before(state
     assert other.compute_digest() == state.compute_digest()
     assert other.last_applied == 4
     assert kv.list_keys(other.store, "") == (4, ["a", "b/2"])
-    assert kv.get_index_and_pairs_with_prefix(other.store, "b/")[0] == 4
+    assert kv.list_pairs_with_index(other.store, "b/")[0] == 4
     other.apply(5, encode_command(Set("c", b"")))
     state.apply(5, encode_command(Set("c", b"")))
     assert other.compute_digest() == state.compute_digest()

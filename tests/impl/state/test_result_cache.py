@@ -9,7 +9,7 @@ def test_an_answer_is_made_anew_for_another_version_or_if_others_were_asked_for_
     remembered, made = ResultCache(2), iter(range(100))
 
     def ask(question: str, version: int) -> int:
-        return remembered.get(question, version, lambda: next(made))
+        return remembered.get_or_compute(question, version, lambda: next(made))
 
     assert [ask("a", 1), ask("a", 1), ask("a", 2), ask("b", 2), ask("a", 2)] == [0, 0, 1, 2, 1]
     assert [ask("c", 1), ask("a", 2), ask("b", 2)] == [3, 1, 4], "the one that was not asked for is forgotten"

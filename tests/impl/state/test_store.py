@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.state import GarbledSnapshot, Schema, StateMachine, Store
+from splitbrain.impl.state import GarbledSnapshot, StateMachine, Store, TableSchema
 from tests.support import states
 
 
@@ -17,8 +17,8 @@ class Row(msgspec.Struct, frozen=True):
     name: str
 
 
-ROWS = Schema("rows", Row, attrgetter("name"))
-SILENT = Schema("silent", Row, attrgetter("name"), watched=False)
+ROWS = TableSchema("rows", Row, attrgetter("name"))
+SILENT = TableSchema("silent", Row, attrgetter("name"), watched=False)
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def test_a_query_is_told_of_all_that_it_rests_on_and_of_nothing_else(store: Stor
     for name in ("c", "a", "b/3"):
         store[SILENT].put(4, Row(name))
         store[ROWS].put(4, Row(name))
-        store.wake_watches_of_changed_keys()
+        store.wake_triggered_watches()
     assert woken == ["a", "b/"]
 
 

@@ -97,7 +97,7 @@ def test_operations_after_one_that_fails_run_all_the_same_and_every_failure_is_t
 def test_all_changes_of_a_transaction_have_its_index(state: StateMachine) -> None:
     outcome = execute(state, Operation("set", "a", b"new"), Operation("cas", "c", b"new", 7, index=0))
     assert outcome == TransactionResult((Pair("a", b"", 0, 1, 4), Pair("c", b"", 7, 4, 4)))
-    assert kv.get_index_and_pair(state.store, "c") == (4, Pair("c", b"new", 7, 4, 4))
+    assert kv.get_pair_with_index(state.store, "c") == (4, Pair("c", b"new", 7, 4, 4))
     assert state.store[PAIRS].index == 4
 
 

@@ -148,7 +148,7 @@ def test_a_blocking_query_that_registers_before_it_looks_misses_no_change() -> N
         index_seen = 0
         while not seen or seen[-1] != b"last":
             changed.clear()
-            index, pair = kv.get_index_and_pair(state.store, "a")
+            index, pair = kv.get_pair_with_index(state.store, "a")
             if index > index_seen and pair is not None:
                 index_seen = index
                 seen.append(pair.value)

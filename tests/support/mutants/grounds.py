@@ -410,7 +410,9 @@ def restart_after_many_lives(system: System, seed: int) -> None:
     )
     pool.start("n2", core=core)
     pool.join("n2", "n1")
-    _require_condition_within(pool, pool.do_all_agents_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
+    _require_condition_within(
+        pool, pool.is_membership_converged, LAN.gossip_to_the_dead_ns // 3, "Convergence"
+    )
 
 
 def a_member_fails(system: System, seed: int) -> None:
@@ -499,7 +501,7 @@ def a_healed_partition(system: System, seed: int) -> None:
     before = len(pool.list_member_changes("failed"))
     _require_condition_within(
         pool,
-        pool.do_all_agents_agree,
+        pool.is_membership_converged,
         formulas.compute_convergence_bound_ns(LAN, 6, 30 * SECOND),
         "Convergence",
     )
@@ -565,7 +567,7 @@ def a_name_moves(system: System, seed: int) -> None:
     pool.start("n2", core=core, address=("10.9.9.9", 7946))
     pool.join("n2", "n1")
     _require_condition_within(
-        pool, pool.do_all_agents_agree, formulas.compute_convergence_bound_ns(LAN, 4, 0), "Name Ownership"
+        pool, pool.is_membership_converged, formulas.compute_convergence_bound_ns(LAN, 4, 0), "Name Ownership"
     )
 
 

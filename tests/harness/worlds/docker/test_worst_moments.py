@@ -223,7 +223,7 @@ def test_who_is_gone_for_good_is_not_expected_for_ever(tmp_path: Path) -> None:
             asked.append(message["op"])
 
         made._send_request_to_hub = request  # type: ignore[method-assign]
-        await made._await_restart("n1")
+        await made._watch_for_automatic_restart("n1")
 
     asyncio.run(main())
     assert asked == ["expect", "found"]
@@ -263,7 +263,7 @@ def test_a_run_that_begins_meanwhile_is_not_cleaned_away(monkeypatch: pytest.Mon
         containers.append(running)
         networks.append({"Id": "network of the new run", "Name": "n", "Labels": {RUN: "new"}})
 
-    engine: Any = SimpleNamespace(api=Api(), translate_errors=lambda what: _quiet(), remove=remove)
+    engine: Any = SimpleNamespace(api=Api(), translate_errors=lambda what: _quiet(), remove_container=remove)
     list(leftovers.remove_leftovers(engine))
     assert removed == []
 
@@ -306,9 +306,9 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     real = Engine.__new__(Engine)
     real.api, real._errors, real.url = api, docker.errors, "unix://"
     engine.translate_errors = real.translate_errors  # type: ignore[method-assign]
-    engine.is_not_found = real.is_not_found  # type: ignore[method-assign]
+    engine.is_not_found_error = real.is_not_found_error  # type: ignore[method-assign]
     engine.await_exit = lambda container: None  # type: ignore[method-assign]
-    engine.remove = lambda container: removed.append(container)  # type: ignore[method-assign]
+    engine.remove_container = lambda container: removed.append(container)  # type: ignore[method-assign]
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     try:
         made._await_cleanup_and_remove_hub()
@@ -330,8 +330,8 @@ def test_cuts_that_outlive_their_hub_are_told(tmp_path: Path) -> None:
     made = cluster(Left(), "a", tmp_path)
     removed: list[str] = []
     engine: Any = made._engine
-    engine.await_exit, engine.remove = lambda name: None, removed.append
-    engine.is_not_found = lambda error: False
+    engine.await_exit, engine.remove_container = lambda name: None, removed.append
+    engine.is_not_found_error = lambda error: False
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     made._hub = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(SetupError, match="clean --machines"):

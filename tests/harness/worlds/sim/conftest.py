@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from splitbrain.harness.worlds.sim.departures import EventFault, EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFault, IoFaultInjector
 from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
@@ -38,9 +38,9 @@ def simulate() -> Simulate:
 class Net:
     """Hosts n1, n2 and n3 on a network, and a process on each."""
 
-    def __init__(self, loop: SimulatedLoop, listed: Mapping[tuple[str, int], EventFault] | None) -> None:
+    def __init__(self, loop: SimulatedLoop, listed: Mapping[tuple[str, int], IoFault] | None) -> None:
         self.loop = loop
-        self.network = Network(loop, 0, EventFaultDecider(0, listed))
+        self.network = Network(loop, 0, IoFaultInjector(0, listed))
         self.processes: dict[str, Process] = {}
         for number, name in enumerate(("n1", "n2", "n3"), 1):
             self.network.add(Host(name, f"10.0.0.{number}", number))
@@ -185,7 +185,7 @@ def on_net() -> OnNet:
 
     def run(
         scenario: Callable[[Net], Coroutine[Any, Any, _Result]],
-        departures: Mapping[tuple[str, int], EventFault] | None = None,
+        departures: Mapping[tuple[str, int], IoFault] | None = None,
     ) -> _Result:
         loop = SimulatedLoop()
         with isolate_processes(loop):

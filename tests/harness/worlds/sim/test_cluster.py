@@ -18,7 +18,7 @@ import pytest
 from splitbrain.harness.worlds import CrashStep, Exit, SetupError, Skew
 from splitbrain.harness.worlds.sim import NODES_MAX, Sim
 from splitbrain.harness.worlds.sim.cluster import SimCluster
-from splitbrain.harness.worlds.sim.departures import EventFault
+from splitbrain.harness.worlds.sim.departures import IoFault
 from splitbrain.harness.worlds.sim.loop import NotSimulated
 
 NODES = ("n1", "n2", "n3")
@@ -741,7 +741,7 @@ def test_a_large_cluster_has_an_address_for_everyone_and_costs_little_before_it_
 
 
 def test_departures_that_are_given_happen_and_no_others(tmp_path: Path) -> None:
-    world = Sim({("n1 sync", 1): EventFault("late", 50_000_000)})
+    world = Sim({("n1 sync", 1): IoFault("late", 50_000_000)})
 
     async def main() -> None:
         cluster = await world.open(NODES, tmp_path, 0)
@@ -752,7 +752,7 @@ def test_departures_that_are_given_happen_and_no_others(tmp_path: Path) -> None:
             began = loop.time()
             await disk.replace("file", b"")
             assert loop.time() - began == pytest.approx(duration)
-        assert cluster.departures.happened == {("n1 sync", 1): EventFault("late", 50_000_000)}
+        assert cluster.departures.happened == {("n1 sync", 1): IoFault("late", 50_000_000)}
 
     world.run(main())
 

@@ -50,18 +50,18 @@ def loses_all_at_a_power_cut(cluster: SimCluster) -> None:
 
 def springs_traps_at_any_step(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        tell = at.disk._report_write_step
-        at.disk._report_write_step = lambda step, *rest, tell=tell: tell("written", *rest)  # type: ignore[method-assign]
+        tell = at.disk._notify_write_progress
+        at.disk._notify_write_progress = lambda step, *rest, tell=tell: tell("written", *rest)  # type: ignore[method-assign]
 
 
 def springs_traps_too_early(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        tell = at.disk._report_write_step
+        tell = at.disk._notify_write_progress
 
         def wrong(step: Any, name: str, changes: Any, tell: Any = tell) -> None:
             tell("synced" if step == "written" else "written", name, changes)
 
-        at.disk._report_write_step = wrong  # type: ignore[method-assign]
+        at.disk._notify_write_progress = wrong  # type: ignore[method-assign]
 
 
 def keeps_traps_for_the_next_process(cluster: SimCluster) -> None:

@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import CrashStep
-from splitbrain.harness.worlds.sim.departures import EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.disk import SECTOR_BYTES, SYNC_NS, TAIL_BYTES, Disk, ProcessDiskView
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
@@ -32,7 +32,7 @@ class Machine:
 
     def __init__(self, loop: SimulatedLoop, seed: int = 0) -> None:
         self.loop = loop
-        self.departures = EventFaultDecider(seed)
+        self.departures = IoFaultInjector(seed)
         self.disk = Disk("n1", loop, seed, self.departures)
         self.boot()
 

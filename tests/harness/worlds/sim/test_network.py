@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from splitbrain.harness.worlds import Shape
-from splitbrain.harness.worlds.sim.departures import EventFault
+from splitbrain.harness.worlds.sim.departures import IoFault
 from splitbrain.harness.worlds.sim.hosts import EPHEMERAL_PORTS, Host
 from splitbrain.harness.worlds.sim.loop import NotSimulated
 from splitbrain.harness.worlds.sim.network import (
@@ -91,9 +91,9 @@ def test_departures_lose_double_and_delay_single_datagrams(on_net: OnNet) -> Non
     on_net(
         scenario,
         {
-            ("n1>n2 datagram", 2): EventFault("lost"),
-            ("n1>n2 datagram", 3): EventFault("twice", 30 * MILLISECOND),
-            ("n1>n2 datagram", 4): EventFault("late", 20 * MILLISECOND),
+            ("n1>n2 datagram", 2): IoFault("lost"),
+            ("n1>n2 datagram", 3): IoFault("twice", 30 * MILLISECOND),
+            ("n1>n2 datagram", 4): IoFault("late", 20 * MILLISECOND),
         },
     )
 
@@ -109,7 +109,7 @@ def test_a_shape_makes_departures_on_its_own_link_and_only_while_it_lasts(on_net
         sender.send("n2", "ordinary again")
         await net.until(1)
         assert receiver.heard() == ["other links", "ordinary again"]
-        assert net.network.departures.happened == {("n1>n2 datagram", 2): EventFault("lost")}
+        assert net.network.departures.happened == {("n1>n2 datagram", 2): IoFault("lost")}
 
     on_net(scenario)
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import ORDINARY, Shape
-from splitbrain.harness.worlds.sim.departures import EventFault, EventFaultDecider
+from splitbrain.harness.worlds.sim.departures import IoFault, IoFaultInjector
 from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 SEEDS = st.integers(0, 2**64)
@@ -54,8 +54,8 @@ def test_draws_are_spread_evenly() -> None:
 SHAPE = Shape(lost=0.2, twice=0.2, late=0.2, delay_ms_max=80)
 
 
-def drawn(seed: int, place: str, count: int) -> dict[tuple[str, int], EventFault]:
-    departures = EventFaultDecider(seed)
+def drawn(seed: int, place: str, count: int) -> dict[tuple[str, int], IoFault]:
+    departures = IoFaultInjector(seed)
     for number in range(count):
         departures.decide_fault(place, number, SHAPE)
     return departures.happened
@@ -87,7 +87,7 @@ def test_what_happens_to_a_packet_is_one_thing_or_nothing() -> None:
 
 
 def test_nothing_departs_from_an_ordinary_shape() -> None:
-    departures = EventFaultDecider(3)
+    departures = IoFaultInjector(3)
     assert all(departures.decide_fault("n1>n2 datagram", number, ORDINARY) is None for number in range(1000))
     assert departures.happened == {}
 
@@ -97,7 +97,7 @@ def test_what_is_drawn_at_a_place_does_not_depend_on_what_was_drawn_elsewhere(
     seed: int, skipped: set[int]
 ) -> None:
     whole = drawn(seed, "n1>n2 datagram", 50)
-    departures = EventFaultDecider(seed)
+    departures = IoFaultInjector(seed)
     for number in range(50):
         departures.decide_fault("n2>n1 datagram", number, SHAPE)
         if number not in skipped:
@@ -110,15 +110,15 @@ def test_what_is_drawn_at_a_place_does_not_depend_on_what_was_drawn_elsewhere(
 def test_a_list_without_one_departure_leaves_all_others_as_they_were(seed: int, taken_out: int) -> None:
     listed = drawn(seed, "n1>n2 datagram", 50)
     shorter = {at: departure for at, departure in listed.items() if at[1] != taken_out}
-    again = EventFaultDecider(seed + 1, shorter)
+    again = IoFaultInjector(seed + 1, shorter)
     for number in range(50):
         again.decide_fault("n1>n2 datagram", number, ORDINARY)
     assert again.happened == shorter
 
 
 def test_of_a_list_only_that_counts_as_happened_which_did() -> None:
-    listed = {("n1>n2 datagram", 3): EventFault("lost"), ("n1>n2 datagram", 99): EventFault("lost")}
-    departures = EventFaultDecider(0, listed)
+    listed = {("n1>n2 datagram", 3): IoFault("lost"), ("n1>n2 datagram", 99): IoFault("lost")}
+    departures = IoFaultInjector(0, listed)
     for number in range(10):
         departures.decide_fault("n1>n2 datagram", number, SHAPE)
-    assert departures.happened == {("n1>n2 datagram", 3): EventFault("lost")}
+    assert departures.happened == {("n1>n2 datagram", 3): IoFault("lost")}

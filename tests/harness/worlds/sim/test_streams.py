@@ -11,7 +11,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import Shape
-from splitbrain.harness.worlds.sim.departures import EventFault
+from splitbrain.harness.worlds.sim.departures import IoFault
 from splitbrain.harness.worlds.sim.loop import NotSimulated
 from splitbrain.harness.worlds.sim.streams import (
     HIGH_WATER_BYTES,
@@ -75,9 +75,9 @@ def test_a_segment_that_is_late_or_lost_delays_those_behind_it_and_none_comes_tw
     on_net(
         scenario,
         {
-            ("n1>n2 stream", 1): EventFault("late", 30 * MILLISECOND),
-            ("n1>n2 stream", 2): EventFault("twice", 50 * MILLISECOND),
-            ("n1>n2 stream", 4): EventFault("lost"),
+            ("n1>n2 stream", 1): IoFault("late", 30 * MILLISECOND),
+            ("n1>n2 stream", 2): IoFault("twice", 50 * MILLISECOND),
+            ("n1>n2 stream", 4): IoFault("lost"),
         },
     )
 
@@ -97,7 +97,7 @@ STEPS = st.lists(
 )
 DEPARTURES = st.dictionaries(
     st.tuples(st.just("n1>n2 stream"), st.integers(1, 30)),
-    st.builds(EventFault, st.sampled_from(["lost", "twice", "late"]), st.integers(0, 400 * MILLISECOND)),
+    st.builds(IoFault, st.sampled_from(["lost", "twice", "late"]), st.integers(0, 400 * MILLISECOND)),
     max_size=5,
 )
 
@@ -106,11 +106,11 @@ DEPARTURES = st.dictionaries(
 @given(steps=STEPS, departures=DEPARTURES, ending=st.sampled_from(["close", "abort", "kill"]))
 @example(  # the third is written while the first is stuck and the second still under way
     steps=[("write", 1), ("wait", 100_000), ("write", 1), ("cut", "n1>n2"), ("wait", 300_000), ("write", 1)],
-    departures={("n1>n2 stream", 2): EventFault("late", 100 * MILLISECOND)},
+    departures={("n1>n2 stream", 2): IoFault("late", 100 * MILLISECOND)},
     ending="close",
 )
 def test_whatever_happens_bytes_arrive_in_order_or_the_stream_breaks(
-    on_net: OnNet, steps: list[tuple[str, Any]], departures: dict[tuple[str, int], EventFault], ending: str
+    on_net: OnNet, steps: list[tuple[str, Any]], departures: dict[tuple[str, int], IoFault], ending: str
 ) -> None:
     async def scenario(net: Net) -> None:
         ours, theirs = await joined(net)

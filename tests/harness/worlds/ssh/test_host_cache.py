@@ -18,10 +18,10 @@ def test_ssh_runs_again_only_after_a_change(tmp_path, monkeypatch):
     monkeypatch.setattr(
         openssh, "_query_ssh_settings", lambda *words: destinations.append(words[-1]) or dump(*words)
     )
-    assert [hosts.read(str(config))[0].port for _ in range(3)] == [2201] * 3
+    assert [hosts.load_hosts(str(config))[0].port for _ in range(3)] == [2201] * 3
     assert destinations.count("db1") == 1
     included.write_text("Port 2202\n")
-    assert hosts.read(str(config))[0].port == 2202
+    assert hosts.load_hosts(str(config))[0].port == 2202
 
 
 def test_a_few_hosts_of_a_large_inventory_need_a_higher_limit(tmp_path, monkeypatch, capsys):

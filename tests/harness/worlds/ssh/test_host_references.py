@@ -113,7 +113,9 @@ def test_inventories_agree_with_ansible(seed, form) -> None:
         for name, variables in json.loads(done.stdout)["_meta"]["hostvars"].items()
     }
     assert len(expected) > CASES
-    assert {one.name: (one.user, one.hostname, str(one.port)) for one in hosts.read(str(file))} == expected
+    assert {
+        one.name: (one.user, one.hostname, str(one.port)) for one in hosts.load_hosts(str(file))
+    } == expected
 
 
 def draw_ssh_config(random: Random, home: Path) -> tuple[str, list[str]]:
@@ -168,6 +170,6 @@ def test_configurations_agree_with_ssh(seed, tmp_path, monkeypatch) -> None:
         lines = subprocess.check_output(["ssh", "-GTF", "config", name], text=True).splitlines()
         settings = dict(line.split(" ", 1) for line in lines)
         expected.append("{} {user}@{hostname}:{port}".format(name, **settings))
-    assert [host.describe() for host in hosts.read("config")] == expected
+    assert [host.describe() for host in hosts.load_hosts("config")] == expected
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert [host.describe() for host in hosts.read("config")] == expected, "on a machine without ssh"
+    assert [host.describe() for host in hosts.load_hosts("config")] == expected, "on a machine without ssh"

@@ -42,7 +42,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_names_are_hosts_as_ssh_knows_them() -> None:
-    first, second, third = hosts.read("web1,root@web2:23, other")
+    first, second, third = hosts.load_hosts("web1,root@web2:23, other")
     assert (first.hostname, first.port, first.user) == ("web1", 22, "admin")
     assert (second.hostname, second.port, second.user) == ("second.example", 23, "root")
     assert first.jump is not None
@@ -52,7 +52,7 @@ def test_names_are_hosts_as_ssh_knows_them() -> None:
 
 def test_a_file_with_host_lines_is_read_as_ssh_reads_it(tmp_path: Path) -> None:
     (tmp_path / "file").write_text(VAGRANT)
-    first, second = hosts.read(str(tmp_path / "file"))
+    first, second = hosts.load_hosts(str(tmp_path / "file"))
     assert first == Host(
         "n1",
         "192.168.56.11",
@@ -68,21 +68,21 @@ def test_a_file_with_host_lines_is_read_as_ssh_reads_it(tmp_path: Path) -> None:
 def test_a_host_on_the_way_to_others_is_no_node(tmp_path: Path) -> None:
     jump = "Host gate\n  HostName gate.example\n  User me\n\n"
     (tmp_path / "file").write_text(jump + VAGRANT + "  ProxyJump gate\n")
-    first, second = hosts.read(str(tmp_path / "file"))
+    first, second = hosts.load_hosts(str(tmp_path / "file"))
     assert (first.jump, second.jump) == (None, Host("gate", "gate.example", user="me"))
 
 
 def test_an_inventory_may_be_ansibles(tmp_path: Path) -> None:
     lines = "n1 ansible_host=192.0.2.1 ansible_user=root ; the first\n\nn2 address=192.0.2.9 port=23\n"
     (tmp_path / "file").write_text(f"# ours\n[servers]\n{lines}")
-    first, second = hosts.read(str(tmp_path / "file"))
+    first, second = hosts.load_hosts(str(tmp_path / "file"))
     assert (first.name, first.hostname, first.user) == ("n1", "192.0.2.1", "root")
     assert (second.hostname, second.address, second.port) == ("n2", "192.0.2.9", 23)
 
 
 def test_a_file_that_is_not_there_is_told() -> None:
     with pytest.raises(SetupError, match=r"--hosts=\./inventory: there is no such file"):
-        hosts.read("./inventory")
+        hosts.load_hosts("./inventory")
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_a_file_that_is_not_there_is_told() -> None:
 def test_a_mistake_is_told_with_its_line(text: str, said: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_text(text)
     with pytest.raises(SetupError, match=said):
-        hosts.read(str(tmp_path / "file"))
+        hosts.load_hosts(str(tmp_path / "file"))
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_a_mistake_is_told_with_its_line(text: str, said: str, tmp_path: Path) -
     ],
 )
 def test_a_host_may_be_an_address(word: str, hostname: str, port: int) -> None:
-    (host,) = hosts.read(word)
+    (host,) = hosts.load_hosts(word)
     assert (host.hostname, host.port) == (hostname, port)
 
 
@@ -124,7 +124,9 @@ def write(directory: Path, files: str | dict[str, str]) -> str:
 
 
 def listed(value: str) -> str:
-    return "; ".join(host.describe().replace(f" {getpass.getuser()}@", " me@") for host in hosts.read(value))
+    return "; ".join(
+        host.describe().replace(f" {getpass.getuser()}@", " me@") for host in hosts.load_hosts(value)
+    )
 
 
 DB = "[db]\ndb1 ansible_host=192.0.2.1"
@@ -241,7 +243,7 @@ def test_encodings_and_line_endings_change_nothing(text, encoding, tmp_path) -> 
 )
 def test_what_cannot_be_resolved_is_refused_in_one_line(files, error, tmp_path) -> None:
     with pytest.raises(SetupError, match=error) as raised:
-        hosts.read(write(tmp_path, files))
+        hosts.load_hosts(write(tmp_path, files))
     assert str(raised.value).isprintable()
 
 
@@ -250,14 +252,16 @@ def test_reading_runs_no_command_and_writes_no_file(tmp_path) -> None:
     config = write(tmp_path, {"config": f'Host db1\nMatch host * !EXEC="touch {mark}"\n Port 1'})
     for value in (config, write(tmp_path, f"db1 ansible_ssh_args='-F {config}'")):
         with pytest.raises(SetupError, match="config:2: Match exec would run a command"):
-            hosts.read(value)
-    hosts.read(write(tmp_path, f"db1 ansible_ssh_args='-v -E {mark} -o \"ProxyCommand touch {mark}\"'"))
+            hosts.load_hosts(value)
+    hosts.load_hosts(write(tmp_path, f"db1 ansible_ssh_args='-v -E {mark} -o \"ProxyCommand touch {mark}\"'"))
     assert not mark.exists()
 
 
 def test_every_host_that_is_left_out_has_a_note(tmp_path) -> None:
     files = {"i": f"{BEHIND}localhost ansible_connection=local\n[db:vars]\nansible_ssh_args=-J gate\nrole=x"}
-    notes = hosts.load(write(tmp_path, files | {"ansible.cfg": "[defaults]\nremote_user = u"})).notes
+    notes = hosts.load_hosts_with_notes(
+        write(tmp_path, files | {"ansible.cfg": "[defaults]\nremote_user = u"})
+    ).notes
     assert notes == (
         f"{tmp_path}/i: ignored variables: 'role'",
         f"{tmp_path}/ansible.cfg is not read: repeat its remote_user in the inventory",
@@ -269,9 +273,9 @@ def test_every_host_that_is_left_out_has_a_note(tmp_path) -> None:
 def test_a_selection_takes_groups_names_and_exclusions(tmp_path) -> None:
     file = write(tmp_path, GROUPS)
     for selection, names in {"servers": "db1 db2", "web*,db2": "db2 web1", "!db": "web1"}.items():
-        assert [host.name for host in hosts.read(f"{file}:{selection}")] == names.split()
+        assert [host.name for host in hosts.load_hosts(f"{file}:{selection}")] == names.split()
     with pytest.raises(SetupError, match="no host in or named 'bd'"):
-        hosts.read(f"{file}:bd")
+        hosts.load_hosts(f"{file}:bd")
     assert listed(write(tmp_path, "Host db*\n Port 1") + ":db7") == "db7 me@db7:1"
 
 
@@ -290,7 +294,7 @@ def test_a_directory_is_one_inventory(tmp_path) -> None:
 
 def test_a_proxy_command_gets_the_user_and_port_of_the_command_line(home) -> None:
     (home / ".ssh" / "config").write_text("Host web1\n HostName a\n ProxyCommand via %r %h %p %n 100%%")
-    assert hosts.read("admin@web1:2222")[0].command == "via admin a 2222 web1 100%"
+    assert hosts.load_hosts("admin@web1:2222")[0].command == "via admin a 2222 web1 100%"
 
 
 def test_the_command_prints_hosts_and_notes_apart(tmp_path, capsys) -> None:
@@ -356,14 +360,14 @@ SITES = (
     ],
 )
 def test_the_nodes_are_the_machines_that_the_file_means(text, selection, names, note, tmp_path) -> None:
-    found = hosts.load(write(tmp_path, text) + selection)
+    found = hosts.load_hosts_with_notes(write(tmp_path, text) + selection)
     assert [host.name for host in found.hosts] == names.split()
     assert note in "\n".join(found.notes)
 
 
 def test_an_unknown_option_is_refused_with_a_remedy(tmp_path) -> None:
     with pytest.raises(SetupError, match="IgnoreUnknown usetoken"):
-        hosts.read(write(tmp_path, "Host a\n UseToken yes"))
+        hosts.load_hosts(write(tmp_path, "Host a\n UseToken yes"))
 
 
 def test_only_a_run_lets_ssh_canonicalize_names(tmp_path, monkeypatch) -> None:
@@ -379,6 +383,6 @@ def test_only_a_run_lets_ssh_canonicalize_names(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(openssh, "_query_ssh_settings", dump)
     # ssh looks up no address, so this test sends no query.
     file = write(tmp_path, "CanonicalizeHostname yes\nCanonicalizePermittedCNAMEs a:b\nHost 127.0.0.1")
-    assert "not canonicalized" in hosts.load(file, may_query_dns=False).notes[0]
-    assert hosts.load(file).notes == ()
+    assert "not canonicalized" in hosts.load_hosts_with_notes(file, may_query_dns=False).notes[0]
+    assert hosts.load_hosts_with_notes(file).notes == ()
     assert used == [(["false"], ["none"]), (["true"], ["a:b"])]

@@ -177,7 +177,7 @@ def test_a_cut_that_iptables_refuse_has_changed_nothing(monkeypatch: pytest.Monk
         rules[command[0]] = text
 
     monkeypatch.setattr(iptables, "_run_command", call)
-    monkeypatch.setattr(iptables, "_is_usable", lambda program, table: True)
+    monkeypatch.setattr(iptables, "_is_iptables_usable", lambda program, table: True)
     ports = range(2200, 2220)  # as vagrant forwards them: a rule takes fifteen
     chains = firewall._IptablesFirewall("run", ports)
     chains.drop_packets_from(["192.0.2.1"])

@@ -125,7 +125,7 @@ def test_hosts_that_are_named_are_cleaned_alone_and_a_mount_point_is_emptied(lab
 
 def test_one_that_is_killed_before_its_first_word_leaves_no_process(lab: Lab, free: None, run: Run) -> None:
     async def main() -> None:
-        begun = program.RemoteProgram(SshConnection("n1", hosts.read(str(lab.config))[0]))
+        begun = program.RemoteProgram(SshConnection("n1", hosts.load_hosts(str(lab.config))[0]))
         await until(lambda: lab.on("web1", "pgrep python") != "")
         begun._remote.close()
 
@@ -139,7 +139,7 @@ def test_an_upload_whose_harness_has_no_power_any_more_keeps_nobody_out(
     begun: list[program.RemoteProgram] = []
 
     async def main() -> None:
-        upload = program.RemoteProgram(SshConnection("n1", hosts.read(str(lab.config))[0]))
+        upload = program.RemoteProgram(SshConnection("n1", hosts.load_hosts(str(lab.config))[0]))
         begun.append(upload)
         upload.write(repr(BOOT).encode() + b"\n")
         upload.read_host_description()

@@ -80,7 +80,7 @@ def test_the_same_suite_runs_on_hosts(
     assert summary in done.stdout, done.stdout + done.stderr
     before_faults, main_phase, _ = done.stdout.partition(" s  main ")
     assert main_phase, done.stdout
-    for host in hosts.read(str(lab.config)):
+    for host in hosts.load_hosts(str(lab.config)):
         assert host.describe() in before_faults, done.stdout
 
 
@@ -200,7 +200,7 @@ def test_a_process_that_starts_too_late_is_ended(
 def test_who_opens_a_shell_goes_the_same_way_as_the_harness(lab: Lab, tmp_path: Path) -> None:
     file = tmp_path / "config"
     file.write_text(f"{lab.settings('web2', USER).rstrip()}\n  ProxyJump web1\n\n" + lab.settings("web1"))
-    (host,) = hosts.read(str(file))
+    (host,) = hosts.load_hosts(str(file))
     done = subprocess.run(
         lab.inside([*host.build_ssh_command(), "echo $USER $SSH_CONNECTION"]), capture_output=True, text=True
     )

@@ -90,13 +90,15 @@ def test_declared_packages_go_over_with_their_dependencies_and_nothing_else(libr
     with (library / "wanted-0.1.dist-info" / "METADATA").open("a") as metadata:
         for requirement in ("needed>=0.1", "optional; extra == 'more'", "absent; os_name == 'nt'"):
             metadata.write(f"Requires-Dist: {requirement}\n")
-    folder = upload.bundle_libraries_for_upload(packages.require_installed(["wanted", "plain", "json"]), KIND)
+    folder = upload.bundle_libraries_for_upload(
+        packages.find_required_packages(["wanted", "plain", "json"]), KIND
+    )
     assert names_in(folder) == ["needed.py", "plain.py", "wanted.py"]
 
 
 def test_a_declared_package_that_is_not_installed_is_named() -> None:
     with pytest.raises(SetupError, match=r"lists 'no_such_package'.*install it"):
-        packages.require_installed(["no_such_package"])
+        packages.find_required_packages(["no_such_package"])
 
 
 def test_a_package_without_a_wheel_fails_only_when_it_is_imported(monkeypatch, tmp_path) -> None:
@@ -113,11 +115,13 @@ def test_a_package_without_a_wheel_fails_only_when_it_is_imported(monkeypatch, t
 
 
 def test_another_python_has_libraries_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    before = upload.bundle_libraries_for_upload(packages.require_installed(Proconsul.packages), KIND).name
+    before = upload.bundle_libraries_for_upload(
+        packages.find_required_packages(Proconsul.packages), KIND
+    ).name
     monkeypatch.setattr(sys, "implementation", SimpleNamespace(cache_tag="cpython-399"))
     assert (
         upload.bundle_libraries_for_upload(
-            packages.require_installed(Proconsul.packages), {**KIND, "implementation": "cpython-399"}
+            packages.find_required_packages(Proconsul.packages), {**KIND, "implementation": "cpython-399"}
         ).name
         != before
     )
@@ -129,11 +133,11 @@ def test_a_host_of_another_kind_gets_wheels_of_its_own(machine: str, libc: list[
     if "\t00000000\t" not in ROUTES.read_text():
         pytest.skip("pip needs the network outside: `.ci/run --nightly` does this test there")
     kind = {"python": [3, 12], "implementation": "cpython-312", "machine": machine, "libc": libc}
-    folder = upload.bundle_libraries_for_upload(packages.require_installed(Proconsul.packages), kind)
+    folder = upload.bundle_libraries_for_upload(packages.find_required_packages(Proconsul.packages), kind)
     assert (
         folder.name
         != upload.bundle_libraries_for_upload(
-            packages.require_installed(Proconsul.packages), {**kind, "machine": "ppc64le"}
+            packages.find_required_packages(Proconsul.packages), {**kind, "machine": "ppc64le"}
         ).name
     )
     names = names_in(folder)
