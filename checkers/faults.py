@@ -212,7 +212,7 @@ class FaultEffectiveness:
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
         }
         sides = []
-        for name, nodes in self._split_nodes_into_sides(fault, down.get(fault.begin_ns, frozenset())):
+        for name, nodes in self._group_nodes_by_fault_effect(fault, down.get(fault.begin_ns, frozenset())):
             count = clients.count_in_interval(fault.begin_ns, fault.end_ns, nodes)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
@@ -230,7 +230,7 @@ class FaultEffectiveness:
             "leaders": [[round((at - fault.begin_ns) / 1e9, 3), node] for at, node in fault.leaders],
         }
 
-    def _split_nodes_into_sides(
+    def _group_nodes_by_fault_effect(
         self, fault: Fault, down: frozenset[str]
     ) -> Iterator[tuple[str, Sequence[str]]]:
         """Yield (label, nodes) for each group into which the fault divides the cluster.

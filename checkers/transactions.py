@@ -136,7 +136,7 @@ class Transactions:
                 )
         verdict = self._parse_verdict_from_output(output, errors, process.returncode)
         return msgspec.structs.replace(
-            verdict, summary=_translate_file_locations(verdict.summary, file, history)
+            verdict, summary=_rewrite_line_references(verdict.summary, file, history)
         )
 
     def _wait_for_output(self, process: subprocess.Popen[str]) -> tuple[str, str]:
@@ -260,7 +260,7 @@ def _build_unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="transactions", valid="unknown", summary=summary)
 
 
-def _translate_file_locations(text: str, file: Path, history: History) -> str:
+def _rewrite_line_references(text: str, file: Path, history: History) -> str:
     """Replace the temporary file's name and line numbers in `text` by those of the history's source."""
 
     def translate_location(found: re.Match[str]) -> str:

@@ -185,7 +185,7 @@ class StreamClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "publish":
-                return _require_acknowledgements(
+                return _build_publish_result(
                     await _publish_messages(self._client, operation.value, WAIT_SECONDS)
                 )
             case "flush":
@@ -221,7 +221,7 @@ class StreamClient:
             self._flushing_since = now
         acknowledged = await _publish_messages(self._client, [first], FLUSH_SECONDS)
         if acknowledged or now - self._flushing_since < STALL_SECONDS:
-            return _require_acknowledgements(acknowledged)
+            return _build_publish_result(acknowledged)
         try:
             other = await self._connect()
             try:
@@ -234,14 +234,15 @@ class StreamClient:
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
             return {"acknowledged": on_other, "stalled": round(now - self._flushing_since, 1)}
-        return _require_acknowledgements(on_other + on_own)
+        return _build_publish_result(on_other + on_own)
 
 
 async def _publish_messages(client: Publishing, messages: Sequence[Any], wait: float) -> list[list[Any]]:
     return [list(record) for record in await client.publish(messages, wait)]
 
 
-def _require_acknowledgements(acknowledged: list[list[Any]]) -> dict[str, Any]:
+def _build_publish_result(acknowledged: list[list[Any]]) -> dict[str, Any]:
+    """Return the result of a publish or a flush. Raises Unanswered if no message was acknowledged."""
     if not acknowledged:
         raise Unanswered("no message was acknowledged")
     return {"acknowledged": acknowledged}

@@ -83,7 +83,7 @@ class HistoryWithDependencies(Protocol, metaclass=KeepsOldNames):
     def select_transactions(self, which: NDArray[np.bool_]) -> HistoryWithDependencies:
         """Return a new history that has only the transactions in the mask `which`."""
 
-    def build_graph_for_order_guess(self, level: int) -> graph.Graph:
+    def build_graph_for_guessing_serial_order(self, level: int) -> graph.Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
     def build_dependency_graph(self, level: int) -> graph.Graph:

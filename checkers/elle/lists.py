@@ -156,7 +156,7 @@ class ListAppendHistory(metaclass=KeepsOldNames):
         """Return a new history that has only the transactions in the mask `which`."""
         return ListAppendHistory.from_transactions(self.transactions.select(which))
 
-    def build_graph_for_order_guess(self, level: int) -> Graph:
+    def build_graph_for_guessing_serial_order(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.build_dependency_graph(level)
 

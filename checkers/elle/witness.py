@@ -86,7 +86,7 @@ def search_acyclic_order(
     up after TRIES rounds. The result says whether it succeeded, and has the last order tried.
     """
     accept_old_names(history, HistoryWithDependencies)
-    turn = guess_serial_order(history, history.build_graph_for_order_guess(level))
+    turn = guess_serial_order(history, history.build_graph_for_guessing_serial_order(level))
     for number in range(TRIES):
         circles = _find_cycles_of_guessed_order(history, turn, family, level)
         if circles is None:

@@ -242,8 +242,9 @@ def build_search_arrays(
 ) -> SearchArrays:
     """Simplify a search problem, and convert it to the arrays that the compiled search reads.
 
-    The arguments up to `initial` are the fields of `_search.SearchProblem`. `value_count` is the number of
-    distinct register values or, for other models, of distinct operations.
+    Every argument except `value_count` is the field of that name in `_search.SearchProblem`. `value_count` is
+    one more than the largest id in `observed`, `written` and `initial`. An id stands for a value in the
+    register model, and for a distinct operation in any other model.
     """
     count = len(kind)
     register = count == 0 or kind[0] < TABLE

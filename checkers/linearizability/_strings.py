@@ -63,10 +63,11 @@ class MisplacedAppend:
 
 @dataclass(frozen=True, slots=True)
 class TranslatedKvKeys:
-    """The result of translating the keys of a `kv` history to registers.
+    """The keys of a `kv` history (get, put, append), rewritten as register histories where possible.
 
-    Each key either has one translation, has several, shows a violation, or cannot be translated and needs the
-    general linearizability search.
+    A key is in `known` if only one operation can have written each string that was read, and in `choices` if
+    several can. It is in `two_places` if reads show an append at more positions than it was written. It is
+    in `left` if it needs the general linearizability search.
     """
 
     known: list[RegisterOperations]

@@ -252,7 +252,7 @@ def format_resume_hint(command: str, root: Path, run_trust_checks: Callable[[], 
 def _check_night_is_trusted(writer: NightRecordWriter) -> None:
     from splitbrain.harness.hunt import nightly
 
-    check_entries_are_trusted(writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)])
+    check_entries_are_trusted(writer, [*writer.record.entries, *nightly.iter_remaining_hunt_trials(writer)])
 
 
 def _format_night_resume_hint(writer: NightRecordWriter, root: Path) -> str:

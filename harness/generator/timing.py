@@ -94,8 +94,10 @@ class _FixedIntervalGenerator(GeneratorWrapper, frozen=True):
 
 
 def delay(seconds: float, source: Source) -> Generator:
-    """Emit the source with exactly `seconds` between operations. If they fall behind, emit them faster to
-    catch up."""
+    """Schedule the operations of `source` at fixed intervals of `seconds`.
+
+    Operations that are late follow each other faster, until they are back on schedule.
+    """
     return _FixedIntervalGenerator(to_generator(source), nanoseconds(seconds), None)
 
 

@@ -90,7 +90,10 @@ def build_columns(ops: Sequence[Op]) -> EventColumns:
 
 
 def encode_process(process: int | str) -> int:
-    """Return the integer that stands for a process: a client's own number, -1 for the nemesis, or else -2."""
+    """Return the integer that stands for a process.
+
+    A client keeps its number, and the nemesis is -1. Any other name, and any negative number, is -2.
+    """
     if isinstance(process, str):
         return NEMESIS_CODE if process == NEMESIS else OTHER_PROCESS_CODE
     return process if process >= 0 else OTHER_PROCESS_CODE

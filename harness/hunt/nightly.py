@@ -36,7 +36,7 @@ def create_hunt_records(plan: Plan, seed: int) -> list[NightRecord]:
     return records
 
 
-def list_entries_for_trust_check(writer: NightRecordWriter) -> Iterator[EntryRecord]:
+def iter_remaining_hunt_trials(writer: NightRecordWriter) -> Iterator[EntryRecord]:
     """Yield the entries to check for untrusted options before a night's unfinished hunts are resumed.
 
     The entries are the unfinished trials, plus placeholders for the trials that have not been drawn yet.

@@ -205,7 +205,7 @@ class NatsAdmin:
             one for one in self.options.nodes if one not in peers and self.cluster.is_process_running(one)
         ]
         if not spares:
-            await self._set_replica_count_temporarily(node, leading.stream, len(peers) - 1)
+            await self._change_and_restore_replica_count(node, leading.stream, len(peers) - 1)
             return
         peer = node if node in peers else peers[-1]
         async with self._connect(node) as client:
@@ -221,9 +221,11 @@ class NatsAdmin:
         """
         leading = await self._require_redundant_replicas()
         count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))
-        await self._set_replica_count_temporarily(node, leading.stream, most if count < most else count - 1)
+        await self._change_and_restore_replica_count(
+            node, leading.stream, most if count < most else count - 1
+        )
 
-    async def _set_replica_count_temporarily(self, node: str, stream: str, count: int) -> None:
+    async def _change_and_restore_replica_count(self, node: str, stream: str, count: int) -> None:
         try:
             await self._set_replica_count(node, stream, count)
             await self._await_caught_up_replicas(stream, count)

@@ -144,7 +144,7 @@ class SnapshotMixin(TermMixin):
         return self._log.term_at(message.index) == message.index_term
 
     def _install_snapshot(self, message: InstallSnapshot, data: bytes) -> None:
-        """Discard the entire log and reset the state machine (Figure 13, steps 7 and 8)."""
+        """Replace the log and the state machine with the leader's snapshot (Figure 13, steps 7 and 8)."""
         snapshot = Snapshot(message.index, message.index_term, message.configuration, data)
         self._snapshot = self._snapshot_received = snapshot
         self._log.reset_to_snapshot(snapshot.index, snapshot.term, self.commit_index)

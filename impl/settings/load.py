@@ -183,7 +183,7 @@ def _parse_duration_setting(key: str, text: str, least_ns: int = 0) -> int:
     return value
 
 
-def check_unsupported_keys(settings: Settings) -> list[str]:
+def list_unsupported_key_warnings(settings: Settings) -> list[str]:
     """Return a warning for each unsupported key. Raises BrokenConfig if ignoring a key would be unsafe."""
     warnings = []
     for name, value in sorted(settings.items()):
@@ -573,7 +573,7 @@ def load_agent_config(
             settings, parse_settings(os.fsencode(piece), f"-hcl, number {number}", "hcl", warnings)
         )
     config, _ = _build_config(settings, dev=line.dev, warnings=warnings)
-    return config, [*warnings, *check_unsupported_keys(settings)]
+    return config, [*warnings, *list_unsupported_key_warnings(settings)]
 
 
 async def assign_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:

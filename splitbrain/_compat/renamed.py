@@ -81,7 +81,7 @@ _CLUSTER = {
 _ELLE_HISTORY = {
     "suspect": "narrow_to_cycle_candidates",
     "part": "select_transactions",
-    "guide": "build_graph_for_order_guess",
+    "guide": "build_graph_for_guessing_serial_order",
     "graph": "build_dependency_graph",
     "unordered": "list_unordered_writes",
     "seen": "find_read_sources",

@@ -100,7 +100,7 @@ class _TcpSegment(NamedTuple):
 
 
 def compute_checksum(data: bytes | bytearray) -> bytes:
-    """Return the Internet checksum (RFC 1071) of data that is not all zeros."""
+    """Return the Internet checksum (RFC 1071) of `data`, which must not be all zeros."""
     # 0x10000 is 1 modulo 0xFFFF, so this is the ones' complement sum of the 16-bit words.
     return (-int.from_bytes(data + bytes(len(data) % 2)) % 0xFFFF).to_bytes(2)
 

@@ -74,10 +74,9 @@ def _mark_node_changed(store: Store, index: int, node: str) -> None:
 
 
 def _delete_last_change_index(store: Store, index: int, key: str) -> None:
-    """Delete the `LastChangeIndex` row `key` of a node or service that was removed from the catalog.
+    """Delete the `LastChangeIndex` row `key` of a removed node or service, and set the row `GONE` to `index`.
 
-    Queries for any removed node or service report the index in one shared row, `GONE`. Set that row to
-    `index`.
+    All removed nodes and services share `GONE`: a query for any of them reports that row's index.
     """
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
