@@ -190,8 +190,9 @@ class Gossip:
     ) -> None:
         """Check that connected agents agree that a member has left.
 
-        Once one agent in `component` lists a member as "left", no agent in `component` may still list that
-        member as "failed" `converge` seconds later.
+        Once one agent in `component` lists a member outside it as "left", no agent in `component` may still
+        list that member as "failed" `converge` seconds later. Views from the first `converge` seconds of the
+        period are ignored.
         """
         # An earlier view may be outdated, for example if it dates from the other side of a partition.
         settled_ns = period.begin_ns + _to_nanoseconds(self.converge)

@@ -171,7 +171,10 @@ class _FaultSampler:
         return self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[:3]) if kinds else None
 
     def draw_back_to_back_faults(self) -> TrialFaults | None:
-        """Draw one fault type that is injected several times in quick succession. See `nemesis.sequences`."""
+        """Draw one fault type that is injected several times in quick succession. See `nemesis.sequences`.
+
+        Some trials get a second type beside it, which does not isolate nodes.
+        """
         if not self._isolating:
             return None
         [kind] = self._draw_fault_kinds(self._isolating, 1)

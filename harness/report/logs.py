@@ -146,8 +146,8 @@ def _find_byte_offset_at_time(file: BinaryIO, size: int, clock: LogClock, at: fl
 def _read_whole_lines(file: BinaryIO, begin: int, end: int, size: int) -> tuple[int, bytes]:
     """Read the complete lines between the byte offsets `begin` and `end`, and return (offset, data).
 
-    Partial lines at either end are dropped, because they could be mistaken for complete ones. `size` is the
-    file's size.
+    Partial lines at either end are dropped, because they could be mistaken for complete ones, unless nothing
+    would remain. `size` is the file's size.
     """
     file.seek(begin)
     data = file.read(end - begin)

@@ -76,7 +76,7 @@ from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 
 @dataclass(frozen=True, slots=True)
-class RunStatistics:
+class RunLoopResult:
     """The statistics and problems of a run."""
 
     counts: Mapping[str, Mapping[str, int]]
@@ -113,13 +113,13 @@ async def run(
     followers: Sequence[OnlineChecker] = (),
     inspect: Inspect | None = None,
     crowding: CpuLoadMonitor | None = None,
-) -> RunStatistics:
+) -> RunLoopResult:
     """Run the test, and write `history.jsonl` and `nodes/` into the existing `directory`.
 
     `followers` are online checkers, which see each event as it happens. `inspect` is called after a
     violation, while the cluster is still up. `crowding` extends some timeouts if the CPUs are saturated.
 
-    Most failures become `RunStatistics.problems`. Raises `harness.run.recorder.UnwritableHistory` if the
+    Most failures become `RunLoopResult.problems`. Raises `harness.run.recorder.UnwritableHistory` if the
     history cannot be written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C
     later. The world is shut down in any case.
     """
@@ -177,7 +177,7 @@ class _TestRunner:
         self.phases: PhaseRunner | None = None
         self._reached_speed = 1
 
-    async def run(self) -> RunStatistics:
+    async def run(self) -> RunLoopResult:
         recorder = Recorder(
             self.directory / "history.jsonl", on_event=self._on_event, on_error=self._on_history_write_error
         )
@@ -188,7 +188,7 @@ class _TestRunner:
             recorder.close()
         self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
         problems = (*self.problems, *list_speed_problems(self._reached_speed))
-        return RunStatistics(recorder.counts, problems, recorder.now() / 1e9)
+        return RunLoopResult(recorder.counts, problems, recorder.now() / 1e9)
 
     async def _run_on_cluster(self, recorder: Recorder) -> None:
         self._begin_phase("setup")

@@ -190,7 +190,7 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
     The variants are:
 
     - no faults at all;
-    - only three consecutive faults;
+    - only a window of up to three consecutive faults;
     - all faults except those of one type;
     - all faults except a consecutive half, quarter and so on.
 

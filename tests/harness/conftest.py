@@ -14,7 +14,7 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.run.loop import Inspect, RunStatistics, run
+from splitbrain.harness.run.loop import Inspect, RunLoopResult, run
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.memory import Memory as MemorySystem
@@ -168,7 +168,7 @@ class Bench:
         )
         self.change(nemesis=replace(package, **changes))  # type: ignore[arg-type]
 
-    async def start(self) -> RunStatistics:
+    async def start(self) -> RunLoopResult:
         return await run(
             self.test,
             self.world,
@@ -178,7 +178,7 @@ class Bench:
             inspect=self.inspect,
         )
 
-    def drive(self) -> tuple[RunStatistics, History]:
+    def drive(self) -> tuple[RunLoopResult, History]:
         result = asyncio.run(self.start())
         return result, self.history()
 

@@ -19,7 +19,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation
 from splitbrain.harness.history import NEMESIS, History, Op, VersionedValue
 from splitbrain.harness.options import parse_options, resolve
-from splitbrain.harness.run.loop import RunStatistics
+from splitbrain.harness.run.loop import RunLoopResult
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.systems import Options
@@ -35,7 +35,7 @@ READ = Operation("read")
 WRITE = Operation("write", 1)
 
 
-def kinds(result: RunStatistics) -> list[str]:
+def kinds(result: RunLoopResult) -> list[str]:
     return [problem.kind for problem in result.problems]
 
 
