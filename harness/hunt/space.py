@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
 from splitbrain.harness.execution import find_missing_run_dependency
-from splitbrain.harness.faults.kinds import DISK, MAINTENANCE, NETWORK
+from splitbrain.harness.faults.kinds import DISK, KINDS, MAINTENANCE, NETWORK
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
@@ -69,6 +69,12 @@ class TrialSpace:
             kinds = kinds - {MAINTENANCE.name} | {f"{MAINTENANCE.name}:{one}" for one in self.operations}
         settings = [f"{name}={one}" for name, values in self.settings.items() for one in values]
         return {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
+
+    def copy_without_power_cuts(self) -> TrialSpace:
+        """Return a space that lacks the kinds of fault which lose unsynced writes."""
+        cuts = {name for name, kind in KINDS.items() if kind.loses_unsynced}
+        kinds = {count: [one for one in names if one not in cuts] for count, names in self.kinds.items()}
+        return replace(self, kinds=kinds)
 
 
 def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:

@@ -55,6 +55,8 @@ _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
 _ATTEMPTS = 50
 """How often a seed draws again after a combination that cannot run."""
+_ATTEMPTS_IN_STYLE = 5
+"""How many of those attempts keep the style of faults whose turn it is."""
 _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
 _LOSS_DETECTORS = frozenset({"append", "ids", "kafka", "queue", "set", "stream"})
@@ -97,7 +99,8 @@ def draw_trial(
     unpromised: list[EntryRecord] = []
     for attempt in range(_ATTEMPTS):
         nodes = random.choice(space.nodes)
-        faults = draw_faults(space, given, nodes, experience, random, None if attempt else style_quantile)
+        style = style_quantile if attempt < _ATTEMPTS_IN_STYLE else None
+        faults = draw_faults(space, given, nodes, experience, random, style)
         # A trial without faults can find only races, so it always has a high load.
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
@@ -117,6 +120,8 @@ def draw_trial(
             continue
         promise = assembly.build_test(resolve.build_test_record(options, name, entry.nemesis)).promise
         if not get_option_value(given, "nemesis") and _has_unsupported_power_cuts(entry, promise):
+            # A kill must take the power cut's place, or the system would get far fewer crashes than others.
+            space = space.copy_without_power_cuts()
             continue
         if promise is None or promise.given or settings != "some":
             return entry

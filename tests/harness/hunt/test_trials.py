@@ -228,6 +228,18 @@ def test_power_cuts_are_drawn_only_with_settings_that_promise_to_survive_them(de
     assert cuts and all("--setting=sync=always" in trial.options for trial in cuts)
 
 
+def test_kills_replace_the_power_cuts_that_a_system_does_not_promise_to_survive(declare, monkeypatch):
+    def promises(self, options):
+        return {"register": Promise("Linearizable", unless=(Exemption("power cut", recovers=False),))}
+
+    declare()
+    store = type("Store", (Proconsul,), {"promises": promises})
+    monkeypatch.setattr(sys.modules["own_store"], "Store", store)
+    space = build_trial_space([*SIMULATED, "--system=own_store:Store", "--nodes=3"])
+    outage = 0.55  # the position of the style that stops all nodes at once
+    assert {draw_trial(space, seed, style_quantile=outage).nemesis for seed in range(20)} == {"kill:all"}
+
+
 def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declare):
     def promises(self, options):
         return {"register": Promise("Linearizable", given="sync" in (options.extra or {}))}
