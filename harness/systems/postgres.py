@@ -66,7 +66,10 @@ chmod 700 data  # the server refuses other modes
 until [ -e data/PG_VERSION ]; do
     pg_basebackup -h "$0" -U postgres -D data --checkpoint=fast --write-recovery-conf || sleep 0.2
 done
+[ -s data/postmaster.pid ] || rm -f data/postmaster.pid
 exec "$@" -D data"""
+"""A crash during a start can leave an empty lock file. The server then refuses to start, and leaves the
+removal to its start script, such as Debian's pg_ctlcluster."""
 _DEFAULTS = """listen_addresses = '*'
 unix_socket_directories = ''
 deadlock_timeout = 20ms

@@ -144,3 +144,17 @@ def test_writes_of_each_kind_survive_maintenance_and_reach_the_standby(tmp_path)
         assert [text for text in system.search_space.moments.values() if text not in log] == []
 
     run_on(system, options, tmp_path, use)
+
+
+@needs_postgres
+def test_a_server_starts_after_a_crash_that_left_its_lock_file_empty(tmp_path):
+    system, options = Postgres(), options_of(1)
+
+    async def use(cluster):
+        await cluster.kill("n1")
+        await cluster.write("n1", "data/postmaster.pid", b"")
+        await system.start(cluster, options, "n1")
+        await system.await_ready(cluster, options, 30.0)
+        assert await system.fetch_running_version(cluster, options)
+
+    run_on(system, options, tmp_path, use)
