@@ -154,9 +154,7 @@ class NatsAdmin:
         """Perform a maintenance operation, one of `OPERATIONS`, by sending its requests to the node."""
         if operation in MOVES:
             await (
-                self._relocate_replica(node)
-                if operation == "peer-removal"
-                else self._change_and_restore_replica_count(node)
+                self._relocate_replica(node) if operation == "peer-removal" else self._rescale_stream(node)
             )
             return
         stream = _find_workload_stream(await self._fetch_replicas_by_node())
@@ -213,7 +211,7 @@ class NatsAdmin:
             await client.request(f"$JS.API.STREAM.PEER.REMOVE.{leading.stream}", request)
         await self._await_caught_up_replicas(leading.stream, len(peers), without=peer)
 
-    async def _change_and_restore_replica_count(self, node: str) -> None:
+    async def _rescale_stream(self, node: str) -> None:
         """Change the number of replicas of the workload's stream, and then change it back.
 
         The stream grows to five replicas, or to one per node in a smaller cluster. If it is that large
