@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from splitbrain._compat.finder import forward_names
 from splitbrain.harness import assembly
 from splitbrain.harness.limits import InvalidSetting
 from splitbrain.harness.options import NIGHTLY as NIGHTLY  # pytest's import hook bypasses `_compat.finder`
@@ -47,6 +48,9 @@ FIXTURE = "splitbrain_promise"
 
 _WORKER_INPUT_KEY = "splitbrain"
 """The key of splitbrain's options in pytest-xdist's `workerinput`."""
+
+# pytest's import hook bypasses the one that forwards moved names.
+__getattr__ = forward_names(__name__)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
