@@ -49,7 +49,8 @@ def known(node: Node) -> dict[str, Any]:
 async def test_keys_are_exchanged_everywhere_while_the_agents_run(cluster: Any, eventually: Any) -> None:
     async with cluster(2, 1, encrypt=OLD) as c:
         await c.leader()
-        await eventually(lambda: len(c["c1"].statuses()) == 3, "all are there")
+        # Either server may run a query, and it waits only for the members that it knows.
+        await eventually(lambda: all(len(node.statuses()) == 3 for node in c.nodes), "all are there")
         assert c["s1"].agent.wan is not None
         await eventually(lambda: len(c["s1"].agent.wan.list_members()) == 2, "the servers know each other")
         await asked(c["c1"], "POST", NEW)
