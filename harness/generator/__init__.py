@@ -38,8 +38,8 @@ Wherever a generator is expected, these literals are accepted too (`to_generator
   function is called again, until it returns None.
 
 The design, and most combinators' names and meanings, follow Jepsen's `jepsen.generator`
-(github.com/jepsen-io/generator). A combinator's docstring notes any difference. `harness.generator.simulate`
-runs a generator in virtual time.
+(github.com/jepsen-io/generator). A combinator's docstring notes any difference.
+`splitbrain.harness.generator.simulate` runs a generator in virtual time.
 """
 
 from __future__ import annotations

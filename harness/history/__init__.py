@@ -199,10 +199,10 @@ class History:
         load: Callable[[Path], bytes] = Path.read_bytes,
         inspect: stored.Inspect | None = None,
     ) -> History:
-        """Read the `history.jsonl` of a stored run. For other formats, use `harness.history.formats.read`.
+        """Read the `history.jsonl` of a stored run. `splitbrain.harness.history.formats` reads other formats.
 
         With `keep`, save a cache beside the file, which makes later reads faster. `load` reads the file's
-        bytes, and `inspect` is called with lines before they are decoded. `harness.history.formats.read` uses
+        bytes, and `inspect` is called with lines before they are decoded. `formats.read` uses
         these two hooks to enforce its limits.
 
         Raises BrokenHistory if the file is damaged, and OSError if it cannot be read.

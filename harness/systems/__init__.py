@@ -365,7 +365,7 @@ class System(Protocol, metaclass=KeepsOldNames):
 
         If the nodes disagree, prefer the leader that a majority of the responding nodes names. This method is
         called even while nodes are cut off, dead or paused. If it raises `Refused`, `Indeterminate` or
-        OSError, or takes longer than `LEADER_SECONDS`, the leader counts as unknown.
+        OSError, or takes longer than 2 seconds, the leader counts as unknown.
         """
         return None
 
@@ -400,8 +400,8 @@ class System(Protocol, metaclass=KeepsOldNames):
         """Return whether the system has finished recovering: for example, every deposed leader has stepped
         down.
 
-        The harness polls it after the last heal, before the final reads. The default returns True, which is
-        right if a node serves clients only after it has recovered.
+        The harness polls it before the first operation, and between the last heal and the final reads. The
+        default returns True, which is right if a node serves clients only after it has recovered.
         """
         return True
 

@@ -156,7 +156,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
         await cluster.start(node, ["server", f"{cluster.get_home_directory(node)}/server.conf"], env={})
 
     A fault method raises InjectionError if `capabilities` lacks the fault. Every world implements this
-    protocol, and `harness.worlds.conformance` tests an implementation.
+    protocol, and `splitbrain.harness.worlds.conformance` tests an implementation.
     """
 
     nodes: tuple[str, ...]

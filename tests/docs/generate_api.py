@@ -9,15 +9,31 @@ import re
 import sys
 import textwrap
 from functools import cache
+from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
 
 import splitbrain
+from splitbrain.harness.worlds import CommandResult
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "api.md"
 HEAD = """# Python API
 
-Import these names from `splitbrain`. `python -m tests.docs.generate_api` writes this page."""
+Import these names from `splitbrain`. `python -m tests.docs.generate_api` writes this page.
+It mentions these other names, in modules below `splitbrain.harness`:
+
+| module | names |
+|---|---|
+{modules}"""
+MENTIONED = {
+    "errors": ["ClientError"],
+    "history.op": ["BrokenHistory"],
+    "systems": ["MembershipBounds"],
+    "worlds": ["CAPABILITIES", "CommandResult", "InjectionError"],
+    "worlds.resources": ["NO_LIMITS"],
+    "worlds.shapes": ["Shape"],
+    "worlds.skew": ["NO_SKEW", "Skew"],
+}
 
 
 @cache
@@ -56,10 +72,10 @@ def format_signature(lines, node):
     code = " ".join(
         line.partition("  # ")[0].strip() for line in lines[node.lineno - 1 : max(last, node.lineno)]
     )
-    code = re.sub(r", ?\)", ")", code.replace("( ", "(").replace(" )", ")")).strip()
+    code = code.replace(", )", ")").replace("( ", "(").replace(" )", ")").strip()
     code = re.sub(r"\((self|cls)(, )?", "(", code.removesuffix(" ...").removesuffix(":"))
     code = code.replace(", metaclass=KeepsOldNames", "")
-    if any(getattr(one, "id", "") == "property" for one in getattr(node, "decorator_list", ())):
+    if any(ast.unparse(one).endswith("property") for one in getattr(node, "decorator_list", ())):
         return code.removeprefix("def ").replace("() ->", ":")
     return code.replace("def ", "", 1)
 
@@ -99,10 +115,25 @@ def describe(name, value, level="##"):
     lines, node, text = find_definition(name.rpartition(".")[2], value)
     yield f"`{format_signature(lines, node)}`"
     yield from format_docstring(text)
-    for member, inner, text in list_definitions(node.body if isinstance(node, ast.ClassDef) else []):
-        if not member.startswith("_") or member == "__init__":
+    members = [*list_definitions(node.body if isinstance(node, ast.ClassDef) else [])]
+    methods = {member for member, inner, _ in members if hasattr(inner, "body")}
+    aliases = {
+        member: inner.value.id
+        for member, inner, _ in members
+        if isinstance(inner, ast.Assign) and getattr(inner.value, "id", None) in methods
+    }
+    for member, inner, text in members:
+        if member not in aliases and (not member.startswith("_") or member == "__init__"):
             yield f"**`{format_signature(lines, inner)}`**"
             yield from format_docstring(text)
+    if aliases:
+        yield format_aliases(aliases)
+
+
+def format_mentioned_names():
+    for module, names in MENTIONED.items():
+        assert all(hasattr(import_module(f"splitbrain.harness.{module}"), name) for name in names), module
+        yield f"| `{module}` | {', '.join(f'`{name}`' for name in names)} |"
 
 
 def render():
@@ -110,10 +141,12 @@ def render():
     aliases = find_aliases(values)
     names = [name for name in values if name not in aliases]
     blocks = [
-        HEAD,
+        HEAD.format(modules="\n".join(format_mentioned_names())),
         ", ".join(f"[{name}](#{name.lower()})" for name in names),
         format_aliases(aliases),
         *(block for name in names for block in describe(name, values[name])),
+        "## Mentioned names",
+        *describe("CommandResult", CommandResult, "###"),
     ]
     return "\n\n".join(blocks) + "\n"
 
