@@ -22,6 +22,7 @@ import time
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import get_args
 
 import msgspec
 
@@ -32,7 +33,7 @@ from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.test import Checker
-from splitbrain.harness.verdict import EXCUSED_BY, SAFETY_ONLY_FROM, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, SAFETY_ONLY_FROM, Validity, Verdict
 
 CHECK_TIMEOUT = 120.0
 """Seconds that one checker may take."""
@@ -337,7 +338,7 @@ def run_checker_with_timeout(checker: Checker, history: History, timeout: float)
 
     def run_checker() -> None:
         try:
-            verdicts.append(checker.check(history))
+            verdicts.append(_validate_verdict(checker.check(history)))
         except Exception as error:
             summary = f"the checker failed: {type(error).__name__}: {error}"
             verdicts.append(_make_unknown_verdict(checker, summary, traceback.format_exc()))
@@ -349,6 +350,15 @@ def run_checker_with_timeout(checker: Checker, history: History, timeout: float)
     while thread.is_alive() and (left := deadline + HEARD.get_compilation_seconds() - time.monotonic()) > 0:
         thread.join(left)
     return verdicts[0] if verdicts else _make_unknown_verdict(checker, f"no verdict within {timeout:g} s", "")
+
+
+def _validate_verdict(verdict: Verdict) -> Verdict:
+    """Return what a checker returned. Raises TypeError if it is not a usable `Verdict`."""
+    if not isinstance(verdict, Verdict):
+        raise TypeError(f"check() must return a splitbrain.Verdict, not {type(verdict).__name__}")
+    if verdict.valid not in (allowed := get_args(Validity)):
+        raise TypeError(f"Verdict.valid is {verdict.valid!r}; use one of {', '.join(map(repr, allowed))}")
+    return verdict
 
 
 def _make_unknown_verdict(checker: Checker, summary: str, trace: str) -> Verdict:

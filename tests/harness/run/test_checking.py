@@ -170,6 +170,18 @@ def test_that_nobody_was_left_to_be_asked_is_no_finding_of_a_sweep() -> None:
     assert shown([UNKNOWN, INVALID]) == "invalid: says"
 
 
+@pytest.mark.parametrize(
+    ("returned", "remedy"),
+    [
+        (Verdict(checker="says", valid=False, summary=""), "Verdict.valid is False; use one of 'valid', "),
+        (None, "check() must return a splitbrain.Verdict, not NoneType"),
+    ],
+)
+def test_a_checker_that_returns_no_usable_verdict_is_unknown(returned, remedy):
+    verdict = run_checker_with_timeout(Says(lambda: returned), HISTORY, timeout=60)
+    assert (verdict.checker, verdict.valid) == ("says", "unknown") and remedy in verdict.summary
+
+
 def test_a_checker_that_takes_too_long_is_unknown() -> None:
     released = threading.Event()
 
