@@ -270,7 +270,8 @@ _SYNCHRONOUS = "--setting=synchronous_mode=true --setting=synchronous_mode_stric
 KNOWN = (
     KnownResult(
         "A failover loses acknowledged writes, as replication is asynchronous by default",
-        "--workload=set --nodes=3 --nemesis=partition --time-limit=80",
+        # With an etcd member on each node, 3.0.2 also shows the bug of the last row, and the run is invalid.
+        "--workload=set --nodes=4 --nemesis=partition:leader --time-limit=80 --setting=etcd=dedicated",
         "allowed",
         MODES,
         shown="Lost",
