@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -59,8 +60,20 @@ def lost_and_kept(run: Path) -> tuple[set[int], set[int]]:
     """The elements that were acknowledged or seen, split by whether clients got them in the end."""
     done = [event for event in History.read(run / "history.jsonl").ops if event.type == "ok"]
     reads = [set(event.value) for event in done if event.f == "read"]
-    kept = reads[-1] if reads else {event.value for event in done if event.f == "dequeue"} - {None}
+    # Replicas may have diverged for good, and an element that one of them returns is not lost.
+    after_adds = takewhile(lambda event: event.f == "read", reversed(done))
+    final = {event.node: event.value for event in reversed(list(after_adds))}.values()
+    kept = set().union(*final) if reads else {event.value for event in done if event.f == "dequeue"} - {None}
     return {event.value for event in done if event.f in ("add", "enqueue")}.union(*reads) - kept, kept
+
+
+def added_at_the_end(run: Path) -> set[int]:
+    """The elements that PostgreSQL's asynchronous commit may not have written when the node was stopped.
+
+    It flushes within three times `wal_writer_delay`, which is 200 ms.
+    """
+    events = History.read(run / "history.jsonl").ops
+    return {event.value for event in events if event.f == "add" and event.time > events[-1].time - 0.6e9}
 
 
 def copies(system: str, run: Path) -> Counter[int]:
@@ -75,7 +88,7 @@ def compare(system: str, run: Path) -> None:
         assert 0 < verdict.details["lost"] <= len(lost)  # dequeues of unknown outcome excuse the rest
     else:
         assert 0 < verdict.details["lost"] == len(lost)
-        assert kept <= on_disk.keys()
+        assert kept - (added_at_the_end(run) if system == "postgres" else set()) <= on_disk.keys()
     if "synchronous_mode" in test.extra:
         # Two primaries wrote timelines of the same number, so the log has records that the table never got.
         tables = [matching("**/base/*/*", rb"set/(\d+)")(data) for data in run.glob("nodes/*/data")]
