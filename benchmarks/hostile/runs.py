@@ -110,7 +110,8 @@ def _read_scenario(data: bytes) -> None:
         assert str(error).startswith(str(path)), error
         return
     try:
-        found.build_test(found.world)
+        if found.script is None:  # as in `splitbrain replay`
+            found.build_test(found.world)
     except (registry.UnknownName, NemesisError):
         return
     found.index_packet_and_disk_faults()
