@@ -40,6 +40,7 @@ from splitbrain.harness.options import (
 from splitbrain.harness.suite.run import OUTCOME, PromiseTestRun
 
 if TYPE_CHECKING:
+    from splitbrain.harness.suite.background import BackgroundRun
     from splitbrain.harness.suite.night import PlannedRun, PytestNightRunner
     from splitbrain.harness.test import Test
 
@@ -97,6 +98,7 @@ def pytest_configure_node(node: Any) -> None:
 
 _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
 _NIGHT: pytest.StashKey[PytestNightRunner] = pytest.StashKey()
+_BACKGROUND: pytest.StashKey[BackgroundRun] = pytest.StashKey()
 _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
 """Why this machine cannot run real processes, if the session fell back to the simulator."""
 
@@ -233,9 +235,28 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
+    if request.node is request.session.items[0]:
+        _start_background_run(config, request.session.items)
+    background = config.stash.get(_BACKGROUND, None) if request.node is request.session.items[-1] else None
     return PromiseTestRun(
-        config, record, test, request.node.user_properties, _list_selected_workloads(config)
+        config, record, test, request.node.user_properties, _list_selected_workloads(config), background
     )
+
+
+def _start_background_run(config: pytest.Config, items: Sequence[pytest.Item]) -> None:
+    """Start the last test's run now, if it can overlap with the others."""
+    from splitbrain.harness.suite.background import BackgroundRun, can_overlap_runs
+
+    last = items[-1]
+    if not can_overlap_runs(config, items) or not isinstance(last, pytest.Function):
+        return
+    pair: Any = last.callspec.params[FIXTURE]
+    record = resolve.build_test_record(config.option, *pair)
+    with suppress(OSError):  # the run then has its turn like the others
+        run = config.stash[_BACKGROUND] = BackgroundRun(
+            record, Path(get_option_value(config.option, "store"))
+        )
+        config.add_cleanup(run.close)
 
 
 # --- Output ----------------------------------------------------------------------------------------------

@@ -15,6 +15,7 @@ from splitbrain.harness.options import get_option_value, resolve
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Results, TestRecord
+    from splitbrain.harness.suite.background import BackgroundRun
     from splitbrain.harness.test import Test
 
 OUTCOME = "splitbrain"
@@ -35,7 +36,10 @@ class PromiseTestRun:
         test: Test,
         properties: list[tuple[str, object]],
         soon: Sequence[str],
+        background: BackgroundRun | None = None,
     ) -> None:
+        self._background = background
+        """This run, if it has already started in another process."""
         self._config = config
         self._properties = properties
         """The test's user properties. pytest-xdist sends them to the controller with the report."""
@@ -80,6 +84,10 @@ class PromiseTestRun:
             # Release stdin too: a cluster that is kept for inspection waits for Enter.
             capture.suspend_global_capture(in_=True)
             sys.stdout.write("\n")
+            if self._background is not None:
+                if (finished := self._background.follow(sys.stdout)) is not None:
+                    return finished
+                sys.stdout.write(f"{self._record.name} had no result in the background. Repeating it.\n")
             return execute_run(
                 self._record,
                 self._test,

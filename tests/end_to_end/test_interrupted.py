@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.workers.capacity import count_usable_cores
+
 Start = Callable[..., "subprocess.Popen[str]"]
 
 
@@ -86,3 +88,19 @@ def test_ctrl_c_heals_collects_logs_and_writes_the_report(start_suite: Start, tm
     assert "stop-partition" in faults[-1]
     assert "interrupted" in output
     assert not processes_of(tmp_path)
+
+
+@pytest.mark.skipif(count_usable_cores() < 2, reason="runs overlap only on several cores")
+@pytest.mark.parametrize("how", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.nightly)])
+def test_the_gossip_run_overlaps_with_the_first_run_and_ends_with_the_session(start_suite, tmp_path, how):
+    run = start_suite("--nemesis=partition")
+    await_events(tmp_path, "gossip-partition", 10)
+    await_events(tmp_path, "register-partition", 10)
+    assert not (tmp_path / "set-partition").exists()
+    os.killpg(run.pid, how)
+    output, _ = run.communicate(timeout=90)
+    deadline = time.monotonic() + 10
+    while processes_of(tmp_path):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    assert (tmp_path / "gossip-partition/latest/report.html").exists() == (how == signal.SIGINT), output

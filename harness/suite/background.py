@@ -1,0 +1,128 @@
+"""Performs one run of a pytest session in another process, while the session performs the others.
+
+The default session's last run, `gossip`, mostly waits for timeouts, and takes longer than the others
+together.
+
+Rules
+-----
+1. Only the built-in suite with the default system, workloads and load does this. Other runs may need the
+   whole machine, and a user's test may prepare something before its run.
+2. The process's output is shown when pytest reaches the run's test.
+3. The process does not outlive the session. If the session ends early, the run is stopped as by Ctrl-C.
+"""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TextIO
+
+import msgspec
+import pytest
+
+from splitbrain.harness import options, store
+from splitbrain.harness.night.import_path import build_worker_environment, restore_user_pythonpath
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.workers import capacity
+
+_LIGHT_OPTIONS = ("--nemesis", "--seed", "--store", "--time-limit", f"--world={options.REAL_WORLD}")
+"""The options that do not make a run need more of the machine."""
+_POLL_SECONDS = 0.1
+
+
+def can_overlap_runs(config: pytest.Config, items: Sequence[pytest.Item]) -> bool:
+    """Return whether the run of the session's last test may start together with the first."""
+    suite = Path(__file__).resolve().parents[1] / "test_promises.py"
+    given = options.list_non_default_arguments(config.option)
+    return (
+        len(items) > 1
+        and all(item.path.resolve() == suite for item in items)
+        and not hasattr(config, "workerinput")
+        and not config.option.setuponly
+        and options.get_option_value(config.option, "world") == options.REAL_WORLD
+        and all(word.startswith(_LIGHT_OPTIONS) for word in given)
+        and capacity.count_usable_cores() > 1
+    )
+
+
+class BackgroundRun:
+    """A run in a child process."""
+
+    def __init__(self, record: TestRecord, root: Path) -> None:
+        """Start the run, with `root` as its store. Raises OSError."""
+        self._temporary = tempfile.TemporaryDirectory(prefix="splitbrain-")
+        self._files = Path(self._temporary.name)
+        self._is_interrupted = False
+        (self._files / "record").write_bytes(msgspec.json.encode(record))
+        with (self._files / "output").open("w") as output:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-u", "-m", __name__, str(self._files), str(root)],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                env=build_worker_environment(),
+                process_group=0,  # the session passes Ctrl-C on
+            )
+
+    def follow(self, terminal: TextIO) -> tuple[Path, Results] | None:
+        """Copy the run's output to `terminal` until the run ends, and return its directory and results.
+
+        Return None if the process ended without results. Raises KeyboardInterrupt if Ctrl-C caused that.
+        """
+        with (self._files / "output").open(errors="replace") as output:
+            has_ended = False
+            while not has_ended:
+                try:
+                    with suppress(subprocess.TimeoutExpired):
+                        self._process.wait(_POLL_SECONDS)
+                    has_ended = self._process.returncode is not None
+                    print(output.read(), end="", file=terminal, flush=True)
+                except KeyboardInterrupt:
+                    self._interrupt()
+        if self._process.returncode == 0:
+            directory = Path((self._files / "directory").read_text())
+            return directory, store.read_results(directory)
+        if self._is_interrupted:
+            raise KeyboardInterrupt
+        return None
+
+    def close(self) -> None:
+        """Stop the run if it has not ended, and wait until it has healed its faults."""
+        try:
+            self._interrupt()
+            self._process.wait()
+        except KeyboardInterrupt:
+            self._process.kill()
+            self._process.wait()
+        finally:
+            self._temporary.cleanup()
+
+    def _interrupt(self) -> None:
+        self._is_interrupted = True
+        self._process.send_signal(signal.SIGINT)
+
+
+def _main(files: Path, root: Path) -> None:
+    from splitbrain.harness import assembly, execution, registry
+    from splitbrain.harness.run.recorder import UnwritableHistory
+    from splitbrain.harness.worlds import linux
+
+    linux.die_with_parent()
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job ignores it
+    restore_user_pythonpath()
+    record = msgspec.json.decode((files / "record").read_bytes(), type=TestRecord)
+    test, world = assembly.build_test(record), registry.create_world(record.world)
+    try:
+        directory, _ = execution.execute_run(record, test, world, root, sys.stdout)
+    except (KeyboardInterrupt, execution.MissingDependency, store.StoreError, UnwritableHistory):
+        sys.exit(1)  # the session repeats the run, and reports the error
+    (files / "directory").write_text(str(directory))
+
+
+if __name__ == "__main__":
+    _main(*map(Path, sys.argv[1:]))
