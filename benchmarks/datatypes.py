@@ -35,6 +35,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import Mutex, Queue, Set, Stack
 from splitbrain.harness.history import History, Op, OpType
+from splitbrain.harness.kernels import dispatch
 
 SEARCH_SECONDS = 60.0
 
@@ -224,6 +225,7 @@ def seconds(model: str, history: History, bad: bool, times: int = 3) -> str:
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
+    dispatch.disable_interpreter()
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0] if __doc__ else None)
     parser.add_argument("--operations", type=int, nargs="+", default=[10_000, 100_000, 1_000_000])
     parser.add_argument("--types", nargs="+", choices=TYPES, default=list(TYPES))

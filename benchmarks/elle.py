@@ -181,7 +181,9 @@ def write_json_lines(ops: Iterator[Op], path: Path) -> None:
 _MEASURED = """
 import json, resource, sys, time
 from splitbrain.checkers.elle import analysis, reader
+from splitbrain.harness.kernels import dispatch
 
+dispatch.disable_interpreter()
 began = time.perf_counter()
 analysis.analyse(reader.read(sys.argv[3]), sys.argv[2]).to_verdict()
 loaded = time.perf_counter()

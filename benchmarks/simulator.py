@@ -30,6 +30,7 @@ from tempfile import TemporaryDirectory
 from splitbrain.harness import report
 from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History
+from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
@@ -98,6 +99,7 @@ def measure(record: TestRecord) -> Run:
 
 
 def main() -> None:
+    dispatch.disable_interpreter()
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n\n")[0])
     parser.add_argument("--seeds", default="0:5", type=parse_seeds, metavar="A:B")
     parser.add_argument("--workload", default="register")

@@ -39,6 +39,8 @@ from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.transactions import NotTransactions, Workload, from_history
 from splitbrain.harness.history import History, edn
 from splitbrain.harness.history.json_array import write_json
+from splitbrain.harness.kernels import dispatch
+from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE
 from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5
@@ -113,15 +115,18 @@ class Transactions:
     def _run_analysis(self, file: Path, history: History) -> Verdict:
         models = ",".join(self.consistency_models)
         options = ["--model", self.workload, "--consistency-models", models, "--verbose", str(file)]
+        environment = {
+            # Let the subprocess import splitbrain even if it is not installed.
+            "PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path),
+            dispatch.BUDGET_VARIABLE: str(dispatch.get_interpreter_budget()),
+        }
         try:
             process = subprocess.Popen(
                 [*self._build_command(), *options],
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 text=True,
-                # Let the subprocess import splitbrain even if it is not installed.
-                env=os.environ
-                | {"PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path)},
+                env=os.environ | environment,
             )
         except OSError as error:
             return _build_unknown_verdict(f"Not judged: {self._build_command()[0]} cannot be run: {error}.")
@@ -145,8 +150,6 @@ class Transactions:
         Raises TimeoutExpired at the time limit. The limit is extended if the subprocess reports that it is
         compiling Numba functions.
         """
-        from splitbrain.harness.kernels.cache import COMPILATION, COMPILING_MESSAGE
-
         left, compiles = self.time_limit, False
         try:
             while True:

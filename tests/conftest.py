@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from splitbrain.harness.kernels import dispatch
 from tests.support import privileges
 
 HERE = Path(__file__).parent
@@ -31,6 +32,9 @@ that takes long. They come first: the others fill the gaps."""
 # each of them compiles its sources again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
+
+# Otherwise the order of the tests would decide which ones use compiled code. Child processes do interpret.
+dispatch.disable_interpreter()
 
 NIGHTLY = "SPLITBRAIN_NIGHTLY"
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.hashing import GOLDEN_RATIO, MIXER, multiply_add
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.harness.history import FAIL, NOTHING, OK, OTHER, PAIR, PLAIN
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 Bytes = NDArray[np.int8]
 Shorts = NDArray[np.int32]
@@ -78,9 +79,11 @@ def select_register_operations(
             if value != NOTHING:
                 # Keep consecutive values in adjacent slots: values mostly count upwards, so memory is read in
                 # order.
-                mixed = np.uint64(value) + (np.uint64(value) >> np.uint64(14)) * np.uint64(0x9E3779B97F4A7C15)
+                mixed = multiply_add(np.uint64(value) >> np.uint64(14), GOLDEN_RATIO, np.uint64(value))
                 # Keys that share a value diverge at the second probe. An odd stride reaches every slot.
-                scattered = (np.uint64(key[i]) + (mixed >> np.uint64(14))) * np.uint64(0xBF58476D1CE4E5B9)
+                scattered = multiply_add(
+                    np.add(np.uint64(key[i]), mixed >> np.uint64(14)), MIXER, np.uint64(0)
+                )
                 stride = np.int64(scattered >> np.uint64(32)) | 1
                 slot = np.int64(mixed & np.uint64(capacity - 1))
                 while slots[slot] >= 0 and (value_of[slots[slot]] != value or in_key[slots[slot]] != key[i]):

@@ -5,14 +5,8 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.kernels.cache import njit
-
-
-@njit(cache=True, nogil=True)
-def _compute_hash_slot(key: int, value: int, mask: int) -> int:
-    mixed = np.uint64(value) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(key)
-    mixed = (mixed ^ (mixed >> np.uint64(29))) * np.uint64(0xBF58476D1CE4E5B9)
-    return int(np.int64((mixed ^ (mixed >> np.uint64(32))) & np.uint64(mask)))
+from splitbrain.checkers._common.hashing import hash_to_slot
+from splitbrain.harness.kernels.dispatch import njit
 
 
 @njit(cache=True, nogil=True)
@@ -39,7 +33,7 @@ def build_write_table(
     for n in range(len(possibly_applied_writes) + len(failed_writes)):
         certain = n < len(possibly_applied_writes)
         i = possibly_applied_writes[n] if certain else failed_writes[n - len(possibly_applied_writes)]
-        slot = _compute_hash_slot(key[i], value[i], capacity - 1)
+        slot = hash_to_slot(value[i], key[i], capacity - 1)
         while write_table[slot] >= 0:
             other = write_table[slot]
             if value[other] == value[i] and key[other] == key[i]:
@@ -64,7 +58,7 @@ def find_writer(
 
     `write_table` is the hash table that `build_write_table` built from the arrays `key` and `value`.
     """
-    slot = _compute_hash_slot(wanted_key, wanted_value, len(write_table) - 1)
+    slot = hash_to_slot(wanted_value, wanted_key, len(write_table) - 1)
     while write_table[slot] >= 0:
         other = write_table[slot]
         if value[other] == wanted_value and key[other] == wanted_key:

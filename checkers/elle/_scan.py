@@ -22,7 +22,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 DONE, MORE, GROW, UNSUPPORTED_INPUT = range(4)
 
@@ -110,7 +110,7 @@ class ScanState(NamedTuple):
     so on."""
 
 
-@njit(cache=True, nogil=True)
+@njit(cache=True, nogil=True, interpret=False)
 def parse_history_chunk(
     scan_state: ScanState, data: NDArray[np.uint8], size: int, file_offset: int, require_native_order: bool
 ) -> tuple[int, int]:
@@ -571,7 +571,7 @@ def _intern_string(scan_state: ScanState, data: NDArray[np.uint8], token: int) -
     return ATOM + int(atom)
 
 
-@njit(cache=True, nogil=True)
+@njit(cache=True, nogil=True, interpret=False)
 def pair_invocations_with_completions(
     type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], process_count: int
 ) -> tuple[int, NDArray[np.int64]]:
@@ -606,7 +606,7 @@ def pair_invocations_with_completions(
     return -1, partner
 
 
-@njit(cache=True, nogil=True)
+@njit(cache=True, nogil=True, interpret=False)
 def do_completions_match_invocations(
     scan_state: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
@@ -634,7 +634,7 @@ def do_completions_match_invocations(
     return True
 
 
-@njit(cache=True, nogil=True)
+@njit(cache=True, nogil=True, interpret=False)
 def rebuild_string_table(scan_state: ScanState) -> None:
     """Rebuild the hash table of interned strings (atoms), after it was enlarged and cleared."""
     slots = scan_state.atom_slots

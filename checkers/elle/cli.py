@@ -87,7 +87,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _announce_kernel_compilation() -> None:
-    from splitbrain.harness.kernels.cache import COMPILATION
+    from splitbrain.harness.kernels.timing import COMPILATION
 
     COMPILATION.tell = lambda line: _print_error(f"elle-py: {line}")
 

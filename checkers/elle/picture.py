@@ -10,7 +10,7 @@ import math
 import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
-from xml.sax.saxutils import escape
+from html import escape
 
 from splitbrain.checkers.elle.cases import AnomalyCase
 from splitbrain.checkers.elle.transactions import Transactions

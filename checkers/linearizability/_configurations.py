@@ -36,7 +36,8 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.checkers._common.hashing import GOLDEN_RATIO, hash_to_slot, multiply_add
+from splitbrain.harness.kernels.dispatch import njit
 
 READ, WRITE, CAS, FAILED_CAS, TABLE, TABLE_READ_ONLY = range(6)
 
@@ -403,7 +404,7 @@ def _mark_configuration_visited_if_new(
     width = words - len(guard_masks)
     mixed = np.uint64(0)
     for word in range(width):
-        mixed = (mixed ^ configurations[row, word]) * np.uint64(0x9E3779B97F4A7C15)
+        mixed = multiply_add(mixed ^ configurations[row, word], GOLDEN_RATIO, np.uint64(0))
         mixed ^= mixed >> np.uint64(32)
     last = len(visited_index) - 1
     place = np.int64(mixed & np.uint64(last))
@@ -653,11 +654,8 @@ def _look_up_model_transition(
 
 @njit(cache=True, nogil=True)
 def _find_transition_slot(transitions: Ints, state: int, operation_id: int) -> int:
-    mixed = (np.uint64(state) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(operation_id)) * np.uint64(
-        0xBF58476D1CE4E5B9
-    )
     last = len(transitions) - 1
-    place = np.int64((mixed ^ (mixed >> np.uint64(32))) & np.uint64(last))
+    place = hash_to_slot(state, operation_id, last)
     while transitions[place, 0] != _EMPTY and (
         transitions[place, 0] != state or transitions[place, 1] != operation_id
     ):

@@ -21,7 +21,6 @@ on demand: the search pauses at a missing entry, and resumes when Python has add
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
@@ -40,6 +39,7 @@ from splitbrain.checkers.linearizability._configurations import (
     WRITE,
 )
 from splitbrain.checkers.linearizability._simplify import SearchArrays, build_search_arrays
+from splitbrain.harness.kernels.timing import read_checker_clock
 
 __all__ = [
     "CAS",
@@ -125,7 +125,7 @@ def search_for_linearization(
 ) -> SearchResult:
     """Search for a linearization of `problem`, until the result is known or time or memory runs out.
 
-    `deadline` is a `time.monotonic` value. `step` is needed for every model but a register.
+    `deadline` is a `read_checker_clock` value. `step` is needed for every model but a register.
     `step(state, operation_id)` returns the model's next state, or -1 if the operation is illegal in that
     state.
     """
@@ -165,7 +165,7 @@ def _max_or_zero(numbers: Ints) -> int:
 
 @cache
 def precompile_search_functions() -> None:
-    """Load or compile the search's Numba functions now, so that doing so uses none of a time limit."""
+    """Load or compile the search's kernels now, unless the interpreter has budget left for them."""
     nothing, start = np.array([-1, -1]), np.array([0, 2])
     for problem in (
         SearchProblem(np.full(2, TABLE, np.int8), start, nothing, start, start + 1, initial=0, horizon=4),
@@ -187,7 +187,7 @@ def _interleave_searches(
     """
     spent = dict.fromkeys(searches, 0.0)
     while spent:
-        began = time.monotonic()
+        began = read_checker_clock()
         if began > deadline:
             return kernel.RUNNING
         first = searches[0] in spent and searches[0].configurations_visited < head_start
@@ -195,7 +195,7 @@ def _interleave_searches(
         outcome = run.continue_search(memory_bytes_max)
         if outcome in (kernel.LINEARIZABLE, kernel.EXHAUSTED):
             return outcome
-        spent[run] += 0.0 if first else time.monotonic() - began
+        spent[run] += 0.0 if first else read_checker_clock() - began
         if outcome == kernel.FULL:
             del spent[run]
     return kernel.FULL

@@ -19,6 +19,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.hashing import hash_to_slot
 from splitbrain.checkers.linearizability._configurations import (
     BEGIN,
     BITS,
@@ -47,7 +48,7 @@ from splitbrain.checkers.linearizability._configurations import (
     Ints,
     Shorts,
 )
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 
 @njit(cache=True, nogil=True)
@@ -453,9 +454,7 @@ def _assign_ids_to_distinct_operations(
     classes = np.empty(len(kind), np.int64)
     count = 0
     for i in range(len(kind)):
-        mixed = np.uint64(observed[i]) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(written[i])
-        mixed = (mixed ^ (mixed >> np.uint64(29))) * np.uint64(0xBF58476D1CE4E5B9) + np.uint64(kind[i])
-        place = np.int64((mixed ^ (mixed >> np.uint64(32))) & np.uint64(capacity - 1))
+        place = hash_to_slot(observed[i], 8 * np.int64(written[i]) + kind[i], capacity - 1)
         while slots[place] >= 0:
             other = slots[place]
             if kind[other] == kind[i] and observed[other] == observed[i] and written[other] == written[i]:

@@ -12,7 +12,6 @@ is not. The cuts are:
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
@@ -25,6 +24,7 @@ from splitbrain.checkers.linearizability._search import (
     SearchProblem,
     search_for_linearization,
 )
+from splitbrain.harness.kernels.timing import read_checker_clock
 
 SECONDS = 5.0
 _SEARCH_SECONDS = 1.0
@@ -65,7 +65,7 @@ class _Shrinker:
     def __init__(self, problem: SearchProblem, step: Step) -> None:
         self.problem = problem
         self.step = step
-        self.deadline = time.monotonic() + SECONDS
+        self.deadline = read_checker_clock() + SECONDS
         self.register = not len(problem.kind) or problem.kind[0] < TABLE
         completions = np.sort(problem.finish[problem.finish < problem.horizon])
         self.ends: NDArray[np.int64] = completions
@@ -154,7 +154,7 @@ class _Shrinker:
             result = search_for_linearization(
                 replace(part, initial=state),
                 self.step,
-                deadline=min(self.deadline, time.monotonic() + _SEARCH_SECONDS),
+                deadline=min(self.deadline, read_checker_clock() + _SEARCH_SECONDS),
                 memory_bytes_max=_SEARCH_BYTES,
             )
             if result.verdict != "not linearizable":
@@ -194,4 +194,4 @@ class _Shrinker:
         return np.flatnonzero(candidates)
 
     def _has_time_left(self) -> bool:
-        return time.monotonic() < self.deadline
+        return read_checker_clock() < self.deadline

@@ -43,9 +43,10 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.hashing import hash_to_slot
 from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 NO_VIOLATION, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
 """The result for a key, with the operations that show it (see `check_zones`):
@@ -74,9 +75,7 @@ def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[n
     ids = np.empty(len(key), np.int64)
     count = 0
     for i in range(len(key)):
-        mixed = np.uint64(value[i]) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(key[i])
-        mixed = (mixed ^ (mixed >> np.uint64(29))) * np.uint64(0xBF58476D1CE4E5B9)
-        slot = np.int64((mixed ^ (mixed >> np.uint64(32))) & np.uint64(capacity - 1))
+        slot = hash_to_slot(value[i], key[i], capacity - 1)
         while slots[slot] >= 0:
             other = first[slots[slot]]
             if value[other] == value[i] and key[other] == key[i]:

@@ -38,7 +38,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -92,6 +91,7 @@ from splitbrain.checkers.linearizability.monitors import (
 )
 from splitbrain.checkers.linearizability.monitors._evidence import build_evidence
 from splitbrain.harness.history import INFO, OK, History
+from splitbrain.harness.kernels.timing import read_checker_clock
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
 
 if TYPE_CHECKING:
@@ -433,15 +433,14 @@ class _LinearizabilityCheck:
             return
         from splitbrain.checkers.linearizability import _search
 
-        _search.precompile_search_functions()
         workers = min(len(tasks), os.cpu_count() or 1)
         memory_bytes_max = self.checker.memory_limit // workers
-        end = time.monotonic() + self.checker.time_limit
+        end = read_checker_clock() + self.checker.time_limit
         tasks = sorted(tasks, key=lambda one: len(one.rows))
 
         def run_search_task(task_index: int) -> tuple[SearchProblem, SearchResult]:
             one = tasks[task_index]
-            now = time.monotonic()
+            now = read_checker_clock()
             deadline = now + min(1.0, workers / (len(tasks) - task_index)) * (end - now)
             problem = one.problem()
             step = None if one.table is None else one.table.compute_next_state

@@ -50,7 +50,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _run_test_command(words[1:])
     from splitbrain.harness.options import apply_limit_option
 
-    options = _build_parser().parse_args(words)
+    options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
     try:
         with apply_limit_option(options):
             code: int = options.run(options)
@@ -71,9 +71,9 @@ class _ArgumentParser(argparse.ArgumentParser):
         self.exit(USAGE_ERROR, f"{self.prog}: {make_printable(message)}\n")
 
 
-def _build_parser() -> argparse.ArgumentParser:
-    from splitbrain.harness import options as run_options
-    from splitbrain.harness.cli import check, clean, hosts, hunt, index, night, simulation, survey
+def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
+    """Build the parser. With `is_check`, it has only `check`: loading the others would double its time."""
+    from splitbrain.harness.cli import check
 
     parser = _ArgumentParser(
         prog="splitbrain",
@@ -82,6 +82,11 @@ def _build_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--version", action="version", version=f"splitbrain {__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    if is_check:
+        check.add_check_command(commands)
+        return parser
+    from splitbrain.harness import options as run_options
+    from splitbrain.harness.cli import clean, hosts, hunt, index, night, simulation, survey
 
     test = commands.add_parser(
         "test",

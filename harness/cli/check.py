@@ -124,14 +124,11 @@ def _report_usage_error(command: str, message: str) -> int:
 def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.checkers import catalogue
     from splitbrain.checkers.linearizability.models import UnknownModel
-    from splitbrain.harness import registry
-    from splitbrain.harness.report.embedded_run import NoEmbeddedRun
     from splitbrain.harness.run.checking import pick_most_severe_outcome
-    from splitbrain.harness.run.progress import show_compilation_progress
-    from splitbrain.harness.store import EXIT_CODES, StoreError
+    from splitbrain.harness.run.compilation_progress import show_compilation_progress
+    from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.store.errors import format_error_without_store_hint
-    from splitbrain.harness.trust import TrustRequired, search_path
-    from splitbrain.nemesis import NemesisError
+    from splitbrain.harness.trust import search_path
 
     if options.model is not None or options.initial is not None:
         if _is_custom_model(options.model or _DEFAULT_MODEL):
@@ -159,17 +156,7 @@ def _run_check(options: argparse.Namespace) -> int:
                     search_path.allow_imports_near_file(history, is_trusted=options.trust),
                 ):
                     results, advice = _run_checkers_on_path(history, options)
-            except (
-                BrokenHistory,
-                limits.LimitExceeded,
-                MemoryError,
-                StoreError,
-                NoEmbeddedRun,
-                registry.UnknownName,
-                NemesisError,
-                TrustRequired,
-                OSError,
-            ) as error:
+            except _list_input_errors() as error:
                 broken = True
                 _print_to_stderr(
                     f"{history}: broken: {format_error_without_store_hint(error) or 'out of memory'}"
@@ -184,6 +171,18 @@ def _run_check(options: argparse.Namespace) -> int:
                 sys.stdout.flush()
                 _print_to_stderr(f"{history}: {advice}")
     return BROKEN_INPUT if broken else EXIT_CODES[pick_most_severe_outcome(outcomes)]
+
+
+def _list_input_errors() -> tuple[type[Exception], ...]:
+    """Return the exceptions that mean broken input. They are imported only after an error, to save time."""
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.report.embedded_run import NoEmbeddedRun
+    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.trust import TrustRequired
+    from splitbrain.nemesis import NemesisError
+
+    of_runs = (StoreError, NoEmbeddedRun, UnknownName, NemesisError, TrustRequired)
+    return (BrokenHistory, limits.LimitExceeded, MemoryError, OSError, *of_runs)
 
 
 def _is_custom_model(model: str) -> bool:
@@ -303,10 +302,10 @@ def _run_checkers_on_path(path: Path, options: argparse.Namespace) -> tuple[Resu
 
     Return the results, and advice on another `--model` if the chosen model does not suit the history.
     """
-    from splitbrain.harness.report import embedded_run
-
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
         return _check_run_or_history(path, options)
+    from splitbrain.harness.report import embedded_run
+
     with tempfile.TemporaryDirectory() as directory:
         embedded_run.unpack_run_files(path, Path(directory))
         return _check_run_or_history(Path(directory), options, untrusted=not options.trust)
@@ -317,14 +316,9 @@ def _check_run_or_history(
 ) -> tuple[Results, str | None]:
     """Check a stored run or a history file. Return the results, and advice if the model did not fit.
 
-    If the run has no verdicts.json because it was killed, write that file. If `untrusted` is set, do not
-    import any module that the run's test.json names.
+    If `untrusted` is set, do not import any module that the run's test.json names.
     """
-    from splitbrain.harness import index, store
-    from splitbrain.harness.assembly import build_checkers
-    from splitbrain.harness.execution.recheck import load_stored_test
-    from splitbrain.harness.run.checking import check_and_write_results, check_history_and_decide_outcome
-    from splitbrain.harness.run.speed import list_speed_problems
+    from splitbrain.harness.run.checking import check_history_and_decide_outcome
 
     _validate_stored_run(path)
     is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
@@ -351,7 +345,18 @@ def _check_run_or_history(
         return results, _suggest_model(
             history, options.model or default
         ) if results.outcome == "unknown" else None
-    test = load_stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
+    return _check_stored_run(path, history, untrusted=untrusted, own_code_only=not options.trust), None
+
+
+def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code_only: bool) -> Results:
+    """Check a run's history with the run's own checkers. Write verdicts.json if a kill prevented that."""
+    from splitbrain.harness import index, store
+    from splitbrain.harness.assembly import build_checkers
+    from splitbrain.harness.execution.recheck import load_stored_test
+    from splitbrain.harness.run.checking import check_and_write_results, check_history_and_decide_outcome
+    from splitbrain.harness.run.speed import list_speed_problems
+
+    test = load_stored_test(path, untrusted=untrusted, own_code_only=own_code_only)
     checkers, safety_only = build_checkers(test), test.nemesis.safety_only
     faster = list_speed_problems(test.options.speed)
     try:
@@ -360,10 +365,8 @@ def _check_run_or_history(
         results = check_and_write_results(path, history, checkers, faster, safety_only)
         if index.exists(root := path.resolve().parents[1]):
             index.update_or_print_error(root, sys.stderr)
-        return results, None
-    return check_history_and_decide_outcome(
-        history, checkers, [*earlier.problems, *faster], safety_only
-    ), None
+        return results
+    return check_history_and_decide_outcome(history, checkers, [*earlier.problems, *faster], safety_only)
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

@@ -24,6 +24,7 @@ from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
 from splitbrain.harness.history import History
+from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
 from splitbrain.harness.run.checking import (
     check_history_and_decide_outcome,
     decide_outcome,
@@ -31,14 +32,18 @@ from splitbrain.harness.run.checking import (
     needs_rerun_at_normal_speed,
     write_results_and_report,
 )
+from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.progress import PhaseRecorder, ProgressDisplay, show_compilation_progress
+from splitbrain.harness.run.progress import PhaseRecorder, ProgressDisplay
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.test import Test, get_online_checkers
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, World
+
+_INTERPRETER_SECONDS = 15.0
+"""How long a run may interpret its checkers' kernels if they are not compiled yet. Compiling takes longer."""
 
 
 class MissingDependency(Exception):
@@ -95,11 +100,14 @@ def execute_run(
         record = add_metadata_to_record(record, test, world)
         store.write_test_record(directory, record)
         copy_adapter_and_workload_sources(directory, test)
-        with nullcontext() if is_trial else closing(CheckerWarmUpProcess([record.workload, *soon])):
+        with (
+            nullcontext() if is_trial else closing(CheckerWarmUpProcess([record.workload, *soon])) as warm_up
+        ):
             problems, phases = _run_with_progress(
                 record, test, world, directory, terminal, stop_on_violation, crowding
             )
-        with show_compilation_progress(record.name, terminal):
+            extra_seconds = _INTERPRETER_SECONDS if warm_up is not None and warm_up.is_running() else 0.0
+        with show_compilation_progress(record.name, terminal), extend_interpreter_budget(extra_seconds):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
                 with hold_compilation_lock_if_needed(record.workload):

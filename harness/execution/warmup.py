@@ -25,7 +25,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain import ROOT
-from splitbrain.harness.kernels import cache
+from splitbrain.harness.kernels import cache, dispatch
 
 _SEARCH = "search"
 """The pseudo-workload for the kernels of the linearizability search. They are seldom needed, so it comes
@@ -56,6 +56,10 @@ class CheckerWarmUpProcess:
             )
         except OSError:
             pass
+
+    def is_running(self) -> bool:
+        """Return whether the process is still compiling."""
+        return self._process is not None and self._process.poll() is None
 
     def close(self) -> None:
         """Kill the warm-up process."""
@@ -105,6 +109,7 @@ def _main(workloads: Sequence[str]) -> None:
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     elif hasattr(os, "nice"):
         os.nice(19)
+    dispatch.disable_interpreter()
     cache.folder().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         with _hold_compilation_lock(workload):

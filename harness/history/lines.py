@@ -22,7 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history.columns import NEMESIS_CODE, NOTHING, OTHER, OTHER_PROCESS_CODE, PAIR, PLAIN
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 Bytes = NDArray[np.uint8]
 
@@ -109,7 +109,7 @@ _LITERALS = np.frombuffer(b"null....true....false...", np.uint8).reshape(3, 8).c
 _LITERAL_LENGTHS = np.array([4, 4, 5])
 
 
-@njit(cache=True, nogil=True)
+@njit(cache=True, nogil=True, interpret=False)
 def _scan_lines(
     data: Bytes,
     scanned: ScannedLines,

@@ -1,1 +1,1 @@
-"""The cache of compiled Numba functions."""
+"""Kernels: the checkers' inner loops, which Numba compiles unless the input is small."""

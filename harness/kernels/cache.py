@@ -1,15 +1,14 @@
 """The on-disk cache of kernels, the functions that Numba compiles.
 
-A kernel is compiled at its first call on a machine, which takes seconds to minutes. The user is notified, and
-that time does not count against any deadline. The result is cached for all later processes of the user, from
-any clone of the repository.
+A kernel is compiled when a machine first needs it (`harness.kernels.dispatch`), which takes seconds to
+minutes. The result is cached for all later processes of the user, from any clone of the repository.
 
 Rules
 -----
 1. A kernel that was compiled from other sources is never used. Numba checks only the file that defines a
    function, although it inlines constants and kernels from other files. This cache also checks everything
-   that the file imports (`harness.kernels.sources`). A kernel that is defined after a source file was edited
-   is not cached. So an edit recompiles only the kernels that depend on the edited file.
+   that the file imports (`harness.kernels.sources`). A kernel that is first needed after a source file was
+   edited is not cached. So an edit recompiles only the kernels that depend on the edited file.
 2. Processes can compile concurrently: each signature of a kernel has its own file, which is written
    atomically.
 3. An unwritable cache directory is not an error. The kernels are then compiled again.
@@ -25,11 +24,9 @@ import pickle
 import shutil
 import sys
 import tempfile
-import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import llvmlite
 import numba
@@ -38,10 +35,7 @@ from numba.core.caching import _Cache
 from numba.misc.appdirs import AppDirs
 
 from splitbrain.harness.kernels import sources
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
-COMPILING_MESSAGE = "compiling kernels, once on this machine: a minute or so"
+from splitbrain.harness.kernels.timing import COMPILATION, COMPILING_MESSAGE, OVERHEAD, CompilationTimeTracker
 
 _STATES_KEPT = 8
 """The number of cache directories to keep, most recently used first. Each is for one `_STATE`."""
@@ -106,11 +100,13 @@ class _KernelCache(_Cache):
         return str(get_cache_directory())
 
     def load_overload(self, signature: Any, target: Any) -> Any:
+        with OVERHEAD:
+            return self._load_compiled_code(signature, target)
+
+    def _load_compiled_code(self, signature: Any, target: Any) -> Any:
         target.refresh()
         with contextlib.suppress(OSError):  # missing or read-only
-            os.utime(
-                get_cache_directory()
-            )  # mark it as used, so that `_create_cache_directory` does not evict it
+            os.utime(get_cache_directory())  # so that `_create_cache_directory` does not evict it
         file = self._build_cache_path(signature, target.codegen())
         if not file.exists():
             _hardlink_from_other_cache_directory(file)
@@ -176,70 +172,15 @@ def _has_unchanged_sources(module: str) -> bool:
     return sources.are_sources_unchanged()
 
 
-def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
-    """Return Numba's `njit` decorator, with this module's cache in place of Numba's."""
-
-    def decorate(function: _Function) -> _Function:
-        kernel: Any = numba.njit(nogil=nogil)(function)
-        if cache and _has_unchanged_sources(function.__module__):
-            kernel._cache = _KernelCache(function)
-        return kernel  # type: ignore[no-any-return]
-
-    return decorate
+def create_dispatcher(function: Callable[..., Any], *, cache: bool, nogil: bool) -> Any:
+    """Return what Numba's `njit` makes of a function, with this module's cache in place of Numba's."""
+    dispatcher: Any = numba.njit(nogil=nogil)(function)
+    if cache and _has_unchanged_sources(function.__module__):
+        dispatcher._cache = _KernelCache(function)
+    return dispatcher
 
 
-class CompilationTimeTracker(event.Listener):
-    """A Numba listener that tracks the time spent compiling.
-
-    A caller that waits for a compiling child process calls `on_start` and `on_end` itself.
-    """
-
-    def __init__(self) -> None:
-        self.kernels = 0
-        """The number of kernels that this process has compiled."""
-        self.tell: Callable[[str], None] = lambda line: None
-        """The callback that notifies the user. It is called once, in the thread that first compiles."""
-        self._is_announced = False
-        self._lock = threading.Lock()
-        self._nested = 0
-        """The number of compilations in progress. Compiling a kernel also compiles the kernels that it
-        calls."""
-        self._began = 0.0
-        self._seconds = 0.0
-
-    def get_compilation_seconds(self) -> float:
-        """Return the seconds spent compiling so far."""
-        with self._lock:
-            return self._seconds + (time.monotonic() - self._began if self._nested else 0.0)
-
-    def is_compiling(self) -> bool:
-        """Return whether a compilation is in progress."""
-        return self._nested > 0
-
-    def on_start(self, _: object = None) -> None:
-        with self._lock:
-            self._nested += 1
-            if self._nested == 1:
-                self._began = time.monotonic()
-            is_announced, self._is_announced = self._is_announced, True
-        if not is_announced:
-            with contextlib.suppress(OSError, ValueError):  # the output stream may be closed
-                self.tell(COMPILING_MESSAGE)
-
-    def on_end(self, event: object = None) -> None:
-        with self._lock:
-            self.kernels += event is not None
-            self._nested -= 1
-            if not self._nested:
-                self._seconds += time.monotonic() - self._began
-
-    # Earlier names.
-    waits = is_compiling
-
-
-COMPILATION = CompilationTimeTracker()
-"""The compilation listener of this process."""
-
+event.Listener.register(CompilationTimeTracker)
 event.register("numba:compile", COMPILATION)  # type: ignore[no-untyped-call]
 
 

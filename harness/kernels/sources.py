@@ -1,7 +1,7 @@
 """Digests of the source files from which kernels are compiled.
 
 Python does not record which version of a file it loaded. So this module stats the files before the first of
-them is imported, which is why the `harness` package imports it, and again whenever a module defines kernels.
+them is imported, which is why the `harness` package imports it, and again when a module's kernels are loaded.
 If no file changed in between, the loaded modules match the files.
 """
 
@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path
 
 SOURCES = (
-    *("checkers", "harness/history", "harness/kernels/cache.py", "harness/verdict.py"),
+    *("checkers", "harness/history", "harness/kernels", "harness/verdict.py"),
     *("harness/faults/timeline.py", "harness/faults/kinds.py", "harness/limits.py", "harness/terminal.py"),
 )
 """The files and directories that a kernel may depend on."""

@@ -152,10 +152,13 @@ def _preload_modules(system: str, world: str, workloads: Sequence[str]) -> None:
     from numba.core.registry import cpu_target
 
     from splitbrain.harness import assembly, registry
+    from splitbrain.harness.kernels import cache, dispatch
 
+    dispatch.disable_interpreter()  # it would save no time, because Numba is loaded
     for name in workloads:
         if ":" not in name:
             assembly.find_workload(name)
+    cache.get_cache_directory()
     cpu_target.target_context.refresh()  # the first load of a kernel spends most of its time here
     if ":" not in system:
         registry.create_system(system)

@@ -18,7 +18,6 @@ Rules
 from __future__ import annotations
 
 import threading
-import time
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -29,6 +28,7 @@ import msgspec
 from splitbrain.harness import report, store
 from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
 from splitbrain.harness.history import History
+from splitbrain.harness.kernels.timing import read_checker_clock
 from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
@@ -330,10 +330,8 @@ def run_checker_with_timeout(checker: Checker, history: History, timeout: float)
     """Run one checker on the history, and return its verdict.
 
     The verdict is `unknown` if the checker raises an exception, or takes longer than `timeout` seconds. The
-    time for compiling Numba functions does not count.
+    time for compiling or interpreting kernels does not count.
     """
-    from splitbrain.harness.kernels.cache import HEARD
-
     verdicts: list[Verdict] = []
 
     def run_checker() -> None:
@@ -345,9 +343,9 @@ def run_checker_with_timeout(checker: Checker, history: History, timeout: float)
 
     # A thread that times out can be abandoned, and a daemon does not keep the process alive.
     thread = threading.Thread(target=run_checker, name=f"checker {checker.name}", daemon=True)
-    deadline = time.monotonic() + timeout - HEARD.get_compilation_seconds()
+    deadline = read_checker_clock() + timeout
     thread.start()
-    while thread.is_alive() and (left := deadline + HEARD.get_compilation_seconds() - time.monotonic()) > 0:
+    while thread.is_alive() and (left := deadline - read_checker_clock()) > 0:
         thread.join(left)
     return verdicts[0] if verdicts else _make_unknown_verdict(checker, f"no verdict within {timeout:g} s", "")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -15,7 +14,6 @@ from rich.text import Text
 
 from splitbrain.harness.faults.timeline import meant
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.kernels.cache import HEARD, done
 from splitbrain.harness.run.loop import Observer
 from splitbrain.harness.test import FaultChartStyle
 
@@ -137,50 +135,6 @@ def _show_live_display(live: Live) -> Iterator[None]:
             yield
     finally:
         live.stop()
-
-
-@contextmanager
-def show_compilation_progress(name: str, file: TextIO) -> Iterator[None]:
-    """Within the `with` block, show the progress of Numba's compilation whenever a checker has to wait for
-    it.
-    """
-    console = Console(file=file, highlight=False)
-
-    def render_compilation_status() -> Text:
-        if not HEARD.waits():
-            return Text()
-        return Text(
-            f"{name}  compiling kernels: {done()} done, {HEARD.get_compilation_seconds():.0f} s", no_wrap=True
-        )
-
-    def print_status_periodically() -> None:
-        while not over.wait(_PLAIN_SECONDS):
-            if HEARD.waits():
-                console.print(render_compilation_status(), soft_wrap=True)
-
-    over = threading.Event()
-    reporter = threading.Thread(target=print_status_periodically, daemon=True)
-    before = HEARD.tell
-    HEARD.tell = lambda message: console.print(f"{name} {message}", soft_wrap=True, markup=False)
-    try:
-        if console.is_terminal:
-            with _show_live_display(
-                Live(
-                    get_renderable=render_compilation_status,
-                    console=console,
-                    refresh_per_second=5,
-                    transient=True,
-                )
-            ):
-                yield
-        else:
-            reporter.start()
-            yield
-    finally:
-        HEARD.tell = before  # the file may be closed from now on
-        over.set()
-        if reporter.ident is not None:
-            reporter.join()
 
 
 class PhaseRecorder:

@@ -1,5 +1,6 @@
 """Histories written down as rows, for the checkers' tests."""
 
+import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
@@ -9,6 +10,14 @@ import msgspec
 import pytest
 
 from splitbrain.harness.history import History, Op
+from tests.support.kernels import compare_modes
+
+
+@pytest.fixture(autouse="SPLITBRAIN_COMPARE_KERNELS" in os.environ)
+def compared_kernels():
+    """Compare every small call of a kernel with the interpreter's result. `.ci/run --nightly` does."""
+    with compare_modes() as compared:
+        yield compared
 
 
 def _recorded(*rows: tuple[Any, ...]) -> History:

@@ -22,7 +22,6 @@ missing. A crashed take that found nothing, or never happened, is dropped.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import compress
@@ -36,6 +35,7 @@ from splitbrain.checkers.linearizability.models import ModelFailed, Queue
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, MonitorCannotDecide, Violation
 from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 from splitbrain.harness.history import FAIL
+from splitbrain.harness.kernels.timing import read_checker_clock
 
 Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]
@@ -388,11 +388,11 @@ def shrink_counterexample_elements(
     history leaves it linearizable.
     """
     calls = container.calls
-    deadline = time.monotonic() + SMALLEST_SECONDS
+    deadline = read_checker_clock() + SMALLEST_SECONDS
     size = len(elements) // 2
     while size:
         at = 0
-        while at < len(elements) and time.monotonic() < deadline:
+        while at < len(elements) and read_checker_clock() < deadline:
             fewer = elements[:at] + elements[at + size :]
             rows = calls.rows[sorted({*container.find_insertions_and_removals(fewer), *required_operations})]
             if fewer and is_non_linearizable(CallColumns.from_history(calls.history, calls.model, rows)):

@@ -7,8 +7,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.hashing import hash_to_slot
 from splitbrain.checkers._common.values import make_hashable
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 
 def assign_value_ids(values: list[Any]) -> NDArray[np.int64]:
@@ -34,8 +35,7 @@ def _assign_dense_ids(values: NDArray[np.int64]) -> NDArray[np.int64]:
     ids = np.empty(len(values), np.int64)
     count = 0
     for at in range(len(values)):
-        mixed = np.uint64(values[at]) * np.uint64(0x9E3779B97F4A7C15)
-        slot = np.int64((mixed ^ (mixed >> np.uint64(32))) & np.uint64(capacity - 1))
+        slot = hash_to_slot(values[at], 0, capacity - 1)
         while slots[slot] >= 0 and met[slots[slot]] != values[at]:
             slot = (slot + 1) & (capacity - 1)
         if slots[slot] < 0:

@@ -21,7 +21,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Lock, ModelFailed
 from splitbrain.checkers.linearizability.monitors._calls import CallColumns, Violation
-from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.kernels.dispatch import njit
 
 NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
 

@@ -57,7 +57,8 @@ def test_compilation_is_told_once_and_timed() -> None:
 
 KERNEL = """
 import sys
-from splitbrain.harness.kernels.cache import COMPILATION, get_cache_directory, njit
+from splitbrain.harness.kernels.cache import COMPILATION, get_cache_directory
+from splitbrain.harness.kernels.dispatch import njit
 
 @njit(cache=True, nogil=True)
 def double(x: int) -> int:
@@ -72,6 +73,7 @@ FORKING = """
 import json, os, sys, traceback
 import numba
 
+os.environ["SPLITBRAIN_INTERPRETER_SECONDS"] = "0"
 for line in sys.stdin:
     code, cache, clone = json.loads(line)
     heard, say = os.pipe()
@@ -177,7 +179,7 @@ def test_an_edited_file_costs_the_kernels_that_depend_on_it_and_no_others(
     for name, constant in (("one", "from splitbrain.checkers.constant import ADDED"), ("other", "ADDED = 1")):
         (clone / "checkers" / f"{name}.py").write_text(
             f"{constant}\n"
-            "from splitbrain.harness.kernels.cache import njit\n"
+            "from splitbrain.harness.kernels.dispatch import njit\n"
             "@njit(cache=True, nogil=True)\n"
             "def more(x: int) -> int:\n"
             "    return x + ADDED\n"
@@ -203,7 +205,7 @@ def test_a_source_that_is_edited_while_a_process_runs_is_compiled_anew_by_the_ne
     constant.write_text("ADDED = 1\n")
     (clone / "checkers" / "kernel.py").write_text(
         "from splitbrain.checkers.constant import ADDED\n"
-        "from splitbrain.harness.kernels.cache import njit\n"
+        "from splitbrain.harness.kernels.dispatch import njit\n"
         "@njit(cache=True, nogil=True)\n"
         "def more(x: int) -> int:\n"
         "    return x + ADDED\n"
@@ -216,7 +218,8 @@ def test_a_source_that_is_edited_while_a_process_runs_is_compiled_anew_by_the_ne
 
 def test_kernels_that_close_over_different_values_are_different(tmp_path: Path, said: Said) -> None:
     code = """
-from splitbrain.harness.kernels.cache import COMPILATION, njit
+from splitbrain.harness.kernels.cache import COMPILATION
+from splitbrain.harness.kernels.dispatch import njit
 
 def adding(n: int) -> object:
     @njit(cache=True, nogil=True)

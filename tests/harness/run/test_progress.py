@@ -10,7 +10,8 @@ import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.kernels.cache import HEARD, CompilationTimeTracker
-from splitbrain.harness.run.progress import ProgressDisplay, show_compilation_progress
+from splitbrain.harness.run.compilation_progress import show_compilation_progress
+from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.test import FaultChartStyle
 
 
@@ -59,13 +60,15 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
 
 
 def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.harness.run.progress._PLAIN_SECONDS", 0.01)
+    monkeypatch.setattr("splitbrain.harness.run.compilation_progress._PLAIN_SECONDS", 0.01)
     told = io.StringIO()
     with show_compilation_progress("register", told):
         HEARD.on_start()
         try:
             for done in (7, 8):
-                monkeypatch.setattr("splitbrain.harness.run.progress.done", lambda done=done: done)
+                monkeypatch.setattr(
+                    "splitbrain.harness.kernels.cache.count_compiled_kernels", lambda done=done: done
+                )
                 deadline = time.monotonic() + 10
                 while f"register  compiling kernels: {done} done" not in told.getvalue():
                     assert time.monotonic() < deadline, told.getvalue()
