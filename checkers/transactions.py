@@ -147,10 +147,10 @@ class Transactions:
     def _wait_for_output(self, process: subprocess.Popen[str]) -> tuple[str, str]:
         """Wait for the subprocess, and return its stdout and stderr.
 
-        Raises TimeoutExpired at the time limit. The limit is extended if the subprocess reports that it is
-        compiling Numba functions.
+        Raises TimeoutExpired at the time limit. The limit is extended by the time for which the subprocess
+        may interpret kernels, and again if it reports that it is compiling them.
         """
-        left, compiles = self.time_limit, False
+        left, compiles = self.time_limit + max(0.0, dispatch.get_interpreter_budget()), False
         try:
             while True:
                 patience = min(left, POLL_SECONDS)

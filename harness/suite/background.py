@@ -86,7 +86,8 @@ class BackgroundRun:
                     self._interrupt()
         if self._process.returncode == 0:
             directory = Path((self._files / "directory").read_text())
-            return directory, store.read_results(directory)
+            with suppress(FileNotFoundError, store.StoreError):  # the store may have been full
+                return directory, store.read_results(directory)
         if self._is_interrupted:
             raise KeyboardInterrupt
         return None

@@ -95,6 +95,12 @@ def test_a_process_that_says_that_it_compiles_has_longer(stale: History, tmp_pat
     assert COMPILATION.get_compilation_seconds() > before + 1.0, "and no other deadline pays for it"
 
 
+def test_the_time_that_a_process_may_interpret_is_added_to_its_limit(stale, tmp_path, monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.kernels.dispatch.get_interpreter_budget", lambda: 60.0)
+    slow = script(tmp_path, """import time\ntime.sleep(1)\nprint('{"valid?": true}')""")
+    assert Transactions(command=slow, time_limit=0.1).check(stale).valid == "valid"
+
+
 def test_a_process_that_needs_too_much_memory_makes_it_unknown(stale: History, tmp_path: Path) -> None:
     greedy = script(
         tmp_path, "import time\ntime.sleep(0.5)\nkept = [bytearray(1 << 20) for _ in range(1 << 12)]"
