@@ -10,6 +10,7 @@ from splitbrain.harness.worlds.conformance.suite import (
     ALL_LINKS,
     NODES,
     POWER_CUTS,
+    RANDOM_OUTCOME_ATTEMPTS,
     ProbeClient,
     assert_raises,
     check,
@@ -63,12 +64,12 @@ async def a_crash_point_cuts_power_at_the_given_sync_step(probes: ProbeClient) -
     kept: dict[CrashStep, set[str]] = {"written": set(), "synced": set(), "sent": set()}
     await probes.start("n1")
     for step, left in kept.items():
-        for _ in range(POWER_CUTS if step == "written" else 1):
+        for _ in range(RANDOM_OUTCOME_ATTEMPTS if step == "written" else 1):
             left.add(await _crash_during_sync(probes, step))
             if len(left) == 2:
                 break
-    assert kept["synced"] == kept["sent"] == {"y"}, "it was safe"
-    assert kept["written"] == {"", "y"}, "it was written, and may be lost"
+    assert kept["synced"] == kept["sent"] == {"y"}, f"a power cut lost a synced write: {kept}"
+    assert kept["written"] == {"", "y"}, f"an unsynced write must be lost only sometimes: {kept}"
     assert all(record.expected for record in probes.cluster.exits)
 
 
@@ -275,15 +276,16 @@ async def a_read_only_disk_allows_reads_and_rejects_writes(probes: ProbeClient) 
 async def a_slow_disk_delays_some_fsyncs(probes: ProbeClient) -> None:
     await probes.start("n1", "n2")
     loop = asyncio.get_running_loop()
-    longest: dict[str, float] = {}
+    durations: dict[str, list[float]] = {"n1": [], "n2": []}
     await probes.cluster.set_disk_condition("n1", "slow")
-    for node in ("n1", "n2"):
-        for _ in range(POWER_CUTS):
+    for _ in range(40):
+        for node, seconds in durations.items():
             began = loop.time()
             await probes.ask(node, "append", "x")
             assert await probes.ask(node, "sync") is None
-            longest[node] = max(longest.get(node, 0.0), loop.time() - began)
-    assert longest["n1"] > 2 * longest["n2"]
+            seconds.append(loop.time() - began)
+    # A slow disk delays half of its syncs. Ignore the three longest, because a busy machine delays any sync.
+    assert sorted(durations["n1"])[-4] > 2 * sorted(durations["n2"])[-4], durations
 
 
 @check("stalled disk")

@@ -21,7 +21,12 @@ PATIENCE_SECONDS = 10.0
 """The timeout for anything that must happen. It allows for a busy machine."""
 
 POWER_CUTS = 12
-"""How often a check repeats a fault whose outcome is random."""
+"""How many power cuts a check makes to see that each keeps the synced data."""
+RANDOM_OUTCOME_ATTEMPTS = 60
+"""How often a check repeats a fault, at most, while it waits for one of the fault's random outcomes.
+
+A power cut keeps a single unsynced byte 5 times in 16. Sixty attempts miss that less than once in 10**9 runs.
+"""
 DATAGRAMS = 20
 
 EXACT_MS = 0.5

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import conformance
+from splitbrain.harness.worlds.conformance.suite import RANDOM_OUTCOME_ATTEMPTS
 from splitbrain.harness.worlds.disk import corruption, fuse, unsynced
 from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES, DirectoryJournal, UnsyncedWrites
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
@@ -340,9 +341,11 @@ def test_redis_loses_what_it_has_not_synced_by_a_power_cut_and_nothing_by_a_kill
         await server.cluster.kill("n1")
         await server.start()
         assert await server.ask("DBSIZE") == [f":{written}"]
-        # It may have synced just then: once a second it does.
-        lost = [await server.lost_by_a_power_cut(f"everysec-{number}") for number in range(8)]
-        assert any(lost)
+        # Redis syncs once a second, and a power cut may keep unsynced writes, so not every cut loses data.
+        for number in range(RANDOM_OUTCOME_ATTEMPTS):
+            if await server.lost_by_a_power_cut(f"everysec-{number}"):
+                return
+        pytest.fail("no power cut lost a write")
 
     redis("everysec", body)
 
