@@ -12,12 +12,14 @@ from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
+from splitbrain.nemesis.schedule import LEADER, FaultTiming, UnknownTarget, schedule_faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
 STALLED = "stalled"
 """The condition of a disk that completes no flush. `disk` has it only if it is named: `disk:stalled`."""
+CONSTANT = "constant"
+"""The target that keeps all disks slow for the whole main phase, during every other fault."""
 _PERMANENT = ("rotten", "misdirected")
 """The conditions that a heal does not undo."""
 
@@ -128,11 +130,17 @@ def build_slow_disk_package(
     if STALLED in timing.targets:
         condition, victims = STALLED, [LEADER, LEADER, "one"]
         timing = replace(timing, targets=tuple(one for one in timing.targets if one != STALLED))
+    if CONSTANT not in timing.targets:
+        schedule = schedule_faults("disk", [[victim, condition] for victim in victims], timing, random)
+    elif condition == "slow" and len(timing.targets) == 1:
+        schedule = [Operation("start-disk", ["all", condition], time=0)]
+    else:
+        raise UnknownTarget(f"{CONSTANT} slows all disks all the time: name no other target")
     return Package(
         name="disk",
         capabilities=frozenset({f"{condition} disk"}),
         nemesis=DiskNemesis(),
-        generator=schedule_faults("disk", [[victim, condition] for victim in victims], timing, random),
+        generator=schedule,
         final_generator=Operation("stop-disk"),
         marks=(FaultChartStyle("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
     )

@@ -31,7 +31,8 @@ class TrialStatistics:
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()
-        self._drawn: Counter[str] = Counter()
+        self._drawn: Counter[tuple[str, bool]] = Counter()
+        """The number of trials with each workload and operator action, with and without a `--moment`."""
         self._drawn_kinds: set[str] = set()
         self._drawn_pairs: set[tuple[str, str]] = set()
         self._has_appeared: dict[str, bool] = {}
@@ -39,7 +40,7 @@ class TrialStatistics:
         known: set[str] = set()
         for entry in entries:
             moment = next((word for word in entry.options if word.startswith("--moment=")), "")
-            self._drawn.update([entry.workload, *(entry.nemesis.split(",") if moment else ())])
+            self._drawn.update((name, bool(moment)) for name in (entry.workload, *entry.nemesis.split(",")))
             kinds = {name.partition(":")[0] for name in entry.nemesis.split(",")}
             self._drawn_kinds |= kinds
             self._drawn_pairs.update((entry.workload, name) for name in entry.nemesis.split(","))
@@ -89,11 +90,14 @@ class TrialStatistics:
         untried = sum((workload, name) not in self._drawn_pairs for name in faults) / len(faults)
         return self.compute_novelty_weight(workload) * (1 + UNTRIED_PAIR_BONUS * untried)
 
-    def draw_underused_choice(self, weights: Mapping[str, float], random: Random) -> str:
+    def draw_underused_choice(self, weights: Mapping[str, float], random: Random, *, has_moment: bool) -> str:
         """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials
         underused.
 
         The keys are workloads or operator actions. Independent draws would leave some of them out of a short
-        hunt. Without earlier trials, each key's probability is proportional to its weight.
+        hunt. Without earlier trials, each key's probability is proportional to its weight. Trials with and
+        without a `--moment` are counted separately, so that each key gets its share of both.
         """
-        return min(weights, key=lambda name: (self._drawn[name] + random.expovariate(1)) / weights[name])
+        return min(
+            weights, key=lambda name: (self._drawn[name, has_moment] + random.expovariate(1)) / weights[name]
+        )

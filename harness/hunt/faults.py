@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
+from typing import Literal
 
 from splitbrain.harness.faults.kinds import (
     CLOCK,
@@ -23,11 +24,13 @@ from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.nemesis.disk import STALLED
+from splitbrain.nemesis.disk import CONSTANT, STALLED
 from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
 from splitbrain.nemesis.pause import HELD
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
 from splitbrain.nemesis.syscall import CATCH_UP, RECOVERY, RUNNING
+
+Anomaly = Literal["lost write", "stale read"]
 
 # These times are in units of `System.get_fault_duration_seconds`, which is ample for one failover.
 _BRIEF = (0.02, 0.05, 0.1)
@@ -51,6 +54,8 @@ _MAINTENANCE_CHANCE = 1 / 2
 _OPERATIONS_MAX = 3
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
+_AIM_CHANCE = 3 / 4
+"""How often the workload must detect the typical anomaly of faults that can cause others too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +73,8 @@ class TrialFaults:
     moment: str = ""
     model: EntryRecord | None = None
     """An earlier trial in which the trigger occurred. Its workload, size, load and settings are reused."""
-    needs_loss_detection: bool = False
-    """Whether the faults aim at the last few writes, whose loss most workloads would not notice."""
+    anomaly: Anomaly | None = None
+    """The anomaly that the faults aim at, if most workloads would not notice it."""
 
     @property
     def nemesis(self) -> str:
@@ -203,8 +208,8 @@ class _FaultSampler:
             if self._has_peers
             else ""
         )
-        faults = self.draw_timing_for_faults([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
-        return replace(faults, needs_loss_detection=True)
+        names = [POWER.name + target, f"{DISK.name}:{CONSTANT}"]
+        return replace(self.draw_timing_for_faults(names, _BRIEF, _QUIET[2:]), anomaly="lost write")
 
     def draw_disk_stalls(self) -> TrialFaults | None:
         """Draw disk stalls that last longer than a leader failover.
@@ -226,7 +231,8 @@ class _FaultSampler:
         if not self._space.can_hold_messages or not self._has_peers or PAUSE.name not in self._kinds:
             return None
         target = "leader" if self._has_leader else "one"
-        return self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
+        faults = self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
+        return replace(faults, anomaly=self._draw_aim("stale read"))
 
     def draw_message_holding_faults(self) -> TrialFaults | None:
         """Draw network faults that hold back a node's messages, and deliver them late.
@@ -256,17 +262,18 @@ class _FaultSampler:
         # A fault at a frequent call fires at once, and only a rare call needs time.
         durations = (_BRIEF[2], _BRIEF[2], _LONG[0]) if phase == RUNNING else _LONG[:2]
         faults = self.draw_timing_for_faults(names, durations, _QUIET[:2])
-        return replace(faults, needs_loss_detection=phase == RUNNING)
+        return replace(faults, anomaly="lost write" if phase == RUNNING else None)
 
     def draw_syscall_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node at a file system call, just after the node has begun maintenance."""
         if SYSCALL.name not in self._kinds or not self._maintenance:
             return None
-        action = self._experience.draw_underused_choice(dict.fromkeys(self._maintenance, 1.0), self._random)
+        action = self._draw_action_to_interrupt(self._maintenance)
         names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, *self._random.choice(_SYSCALL_PARTS))]
         line = self._space.moments.get(action.partition(":")[2])
         moment = LOG + line if line and not self._experience.is_log_trigger_unseen(line) else ACTION
-        return replace(self.draw_timing_for_faults([*names, action], _LONG[:2], _QUIET[2:-1]), moment=moment)
+        faults = self.draw_timing_for_faults([*names, action], _LONG[:2], _QUIET[2:-1])
+        return replace(faults, moment=moment, anomaly=self._draw_aim("lost write"))
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership
@@ -277,7 +284,7 @@ class _FaultSampler:
         ]
         if not actions or not self._isolating:
             return None
-        action = self._experience.draw_underused_choice(dict.fromkeys(actions, 1.0), self._random)
+        action = self._draw_action_to_interrupt(actions)
         # A crash interrupts the work for good, and any other fault only delays it.
         killing = [kind for kind in self._isolating if get_fault_kind(kind).kills]
         [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
@@ -289,9 +296,9 @@ class _FaultSampler:
         )
         target = "one" if self._random.random() < 3 / 4 or not get_fault_kind(kind).kills else "all"
         durations = _BRIEF if get_fault_kind(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
-        return replace(
-            self.draw_timing_for_faults([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment
-        )
+        faults = self.draw_timing_for_faults([f"{kind}:{target}", action], durations, _QUIET[2:-1])
+        anomaly = self._draw_aim("lost write") if get_fault_kind(kind).kills else None
+        return replace(faults, moment=moment, anomaly=anomaly)
 
     def draw_fault_after_log_event(self) -> TrialFaults | None:
         """Draw a fault that hits the node which has just logged an event, such as the end of a catch-up."""
@@ -376,6 +383,13 @@ class _FaultSampler:
             return []
         count = self._random.randint(1, min(len(self._maintenance), _OPERATIONS_MAX))
         return self._random.sample(self._maintenance, count)
+
+    def _draw_action_to_interrupt(self, actions: Sequence[str]) -> str:
+        weights = dict.fromkeys(actions, 1.0)
+        return self._experience.draw_underused_choice(weights, self._random, has_moment=True)
+
+    def _draw_aim(self, anomaly: Anomaly) -> Anomaly | None:
+        return anomaly if self._random.random() < _AIM_CHANCE else None
 
     def _add_random_target(self, kind: str) -> str:
         if kind == MEMBERSHIP.name:

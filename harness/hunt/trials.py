@@ -16,7 +16,7 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Literal
 
@@ -24,7 +24,7 @@ from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.faults import TrialFaults, draw_faults
+from splitbrain.harness.hunt.faults import Anomaly, TrialFaults, draw_faults
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
@@ -59,8 +59,15 @@ _ATTEMPTS_IN_STYLE = 5
 """How many of those attempts keep the style of faults whose turn it is."""
 _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
-_LOSS_DETECTORS = frozenset({"append", "ids", "kafka", "queue", "set", "stream"})
-"""The workloads that never overwrite an acknowledged write, so that the loss of a single one shows."""
+_DETECTORS: Mapping[Anomaly, frozenset[str]] = {
+    "lost write": frozenset({"append", "ids", "kafka", "queue", "revisions", "set", "stream"}),
+    "stale read": frozenset({"append", "register", "revisions"}),
+}
+"""The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
+every acknowledged write. For a stale read, they must read often, and check the reads in real-time order."""
+_PROMISES_TESTED = {"revisions": 3}
+"""The workloads that test several promises at once, and get a share for each. `revisions` tests reads and
+writes, the history of revisions, and watches."""
 _STYLE_STEP = (5**0.5 - 1) / 2
 """The multiples of the golden ratio, modulo 1, spread evenly however many there are."""
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
@@ -154,16 +161,15 @@ def _draw_workload(
 
     A workload with a long time limit is drawn less often, so that it gets only its share of the hunt's time.
     """
-    suitable = [
-        name for name in space.workloads if name in _LOSS_DETECTORS or not faults.needs_loss_detection
-    ]
+    suitable = [name for name in space.workloads if faults.anomaly and name in _DETECTORS[faults.anomaly]]
     weights = {
         name: space.shares[name]
+        * _PROMISES_TESTED.get(name, 1)
         * experience.compute_workload_weight(name, faults.nemesis.split(","))
         / assembly.find_workload(name).time_limit
         for name in suitable or space.workloads
     }
-    return experience.draw_underused_choice(weights, random)
+    return experience.draw_underused_choice(weights, random, has_moment=bool(faults.moment))
 
 
 def _draw_load_options(

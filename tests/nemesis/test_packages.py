@@ -677,3 +677,14 @@ def test_a_fault_does_not_wait_for_the_leader_of_a_system_that_names_none(tmp_pa
         assert len(done["nodes"]) == 1
 
     on_cluster(tmp_path, work)
+
+
+def test_constant_slowness_begins_at_once_on_all_disks_and_ends_with_the_heal():
+    made = package("disk:constant")
+    events = filter_invocations(simulate_successes(gen.nemesis(made.generator)))
+    assert [(event.time, event.f, event.value) for event in events] == [(0, "start-disk", ["all", "slow"])]
+    heal = filter_invocations(simulate_successes(gen.nemesis(made.final_generator)))
+    assert [event.f for event in heal] == ["stop-disk"]
+    for other in ("disk:one", "disk:stalled"):
+        with pytest.raises(NemesisError, match="name no other target"):
+            package(f"disk:constant,{other}")

@@ -181,7 +181,7 @@ def test_trials_that_do_not_start_at_a_drawn_speed_do_not_stop_the_hunt():
 def test_a_single_node_often_loses_power_while_its_disk_is_slow():
     space = build_trial_space([*SIMULATED, "--workload=set,lock", "--nodes=1"])
     drawn = [draw_trial(space, seed) for seed in range(40)]
-    workloads = [trial.workload for trial in drawn if trial.nemesis == "disk,power"]
+    workloads = [trial.workload for trial in drawn if trial.nemesis == "disk:constant,power"]
     assert len(workloads) >= 8 and set(workloads) == {"set"}
     assert "lock" in {trial.workload for trial in drawn}
 
@@ -406,3 +406,26 @@ def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_tri
     )
     space = build_trial_space(fixed)
     assert (space.highest_speed, space.left_out["speed"]) == (1, "no ptrace")
+
+
+def test_most_crashes_during_maintenance_get_a_workload_that_notices_a_lost_write():
+    space = build_trial_space([*SIMULATED, "--workload=set,register"])
+    drawn = [draw_trial(space, seed) for seed in range(400)]
+    aimed = [
+        trial.workload
+        for trial in drawn
+        if any(word.startswith("--moment=action") for word in trial.options) and "kill:" in trial.nemesis
+    ]
+    assert 0 < aimed.count("register") < len(aimed) / 4
+
+
+def test_trials_with_a_moment_do_not_use_up_a_workloads_share_of_the_others():
+    trial = draw_trial(build_trial_space([*SIMULATED, "--workload=set", "--nemesis=kill"]), 0)
+    aimed = replace(trial, options=[*trial.options, "--moment=action"])
+    statistics, weights = TrialStatistics([aimed] * 30), {"set": 1.0, "register": 1.0}
+    for has_moment, expected in ((True, {"register"}), (False, {"set", "register"})):
+        drawn = {
+            statistics.draw_underused_choice(weights, Random(seed), has_moment=has_moment)
+            for seed in range(20)
+        }
+        assert drawn == expected
