@@ -52,6 +52,7 @@ _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename")
 """The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
 _MAINTENANCE_CHANCE = 1 / 2
 _OPERATIONS_MAX = 3
+_HELD_PAUSES = 10
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
 _AIM_CHANCE = 3 / 4
@@ -75,6 +76,8 @@ class TrialFaults:
     """An earlier trial in which the trigger occurred. Its workload, size, load and settings are reused."""
     anomaly: Anomaly | None = None
     """The anomaly that the faults aim at, if most workloads would not notice it."""
+    turns: int = 0
+    """How many faults the trial should have time for, if that makes it longer than usual."""
 
     @property
     def nemesis(self) -> str:
@@ -226,13 +229,14 @@ class _FaultSampler:
     def draw_pauses_with_held_messages(self) -> TrialFaults | None:
         """Draw process pauses that last longer than a leader failover, with the node's messages held back.
 
-        When the node resumes, the held messages and new ones arrive in any order.
+        When the node resumes, the held messages and new ones arrive in any order. Each pause tries only one
+        of many orders, and mostly waits, so the trial is longer than others.
         """
         if not self._space.can_hold_messages or not self._has_peers or PAUSE.name not in self._kinds:
             return None
         target = "leader" if self._has_leader else "one"
         faults = self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
-        return replace(faults, anomaly=self._draw_aim("stale read"))
+        return replace(faults, anomaly=self._draw_aim("stale read"), turns=_HELD_PAUSES)
 
     def draw_message_holding_faults(self) -> TrialFaults | None:
         """Draw network faults that hold back a node's messages, and deliver them late.

@@ -39,6 +39,8 @@ TIME_LIMIT_SECONDS = 18.0
 HIGH_LOAD_SECONDS = 8.0
 """The shortest main phase of a trial with a high load, which takes the processor time of several others."""
 
+_EXTENDED_SECONDS_MAX = 50.0
+"""The longest main phase to which `TrialFaults.turns` extends a trial."""
 _LENGTHS = (2.0, 3.0, 3.0)
 """The main phase of a trial with faults, in units of `System.get_fault_duration_seconds`."""
 _RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
@@ -200,6 +202,8 @@ def _draw_timing_options(
         yield f"--fault-duration={interval * share:.3g}"
         length = min(_LENGTHS) if is_high else random.choice(_LENGTHS)
         seconds = max(seconds, unit * length, 2.25 * interval)  # a lead-in and two turns
+        if not is_high:
+            seconds = max(seconds, min(faults.turns * interval, _EXTENDED_SECONDS_MAX))
     yield f"--time-limit={seconds:g}"
 
 

@@ -1,9 +1,11 @@
 """What a seed draws, and what it may draw from."""
 
 import shlex
+import shutil
 import sys
 from dataclasses import replace as replace_field
 from random import Random
+from statistics import median
 from types import ModuleType, SimpleNamespace
 
 import pytest
@@ -429,3 +431,12 @@ def test_trials_with_a_moment_do_not_use_up_a_workloads_share_of_the_others():
             for seed in range(20)
         }
         assert drawn == expected
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+def test_a_trial_with_held_pauses_has_time_for_many_of_them():
+    space = build_trial_space(["--system=etcd", "--world=netns", "--workload=register"])
+    drawn = (draw_trial(space, seed) for seed in range(100))
+    held = [parse_options(trial.options) for trial in drawn if trial.nemesis == "pause:held-leader"]
+    turns = [get_option_value(one, "time-limit") / get_option_value(one, "interval") for one in held]
+    assert median(turns) > 9
