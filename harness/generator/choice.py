@@ -71,9 +71,10 @@ class _AnyOfGenerator(msgspec.Struct, frozen=True):
         soonest = _EarliestStepSelector(context)
         for index, source in enumerate(self.sources):
             step = source.op(context)
-            if step is None and self.ends == "first":
+            if step is not None:
+                soonest.keep_step_if_earliest(step, index)
+            elif self.ends == "first":
                 return None
-            soonest.keep_step_if_earliest(step, index)
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
@@ -176,7 +177,7 @@ class _ThreadRestrictedGenerator(GeneratorWrapper, frozen=True):
 
     def update(self, context: Context, event: Op) -> Generator:
         mask = self.mask(context.concurrency, context.threads)
-        if not mask & context.get_thread_bit(context.get_thread_of_process(event.process)):
+        if not mask & context.get_process_bit(event.process):
             return self
         source = self.source.update(context.restrict_to_threads(mask), event)
         return self if source is self.source else _ThreadRestrictedGenerator(source, self.mask)
@@ -281,7 +282,7 @@ class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
         )
 
     def update(self, context: Context, event: Op) -> Generator:
-        bit = context.get_thread_bit(context.get_thread_of_process(event.process))
+        bit = context.get_process_bit(event.process)
         for index, mask in enumerate(self._compute_thread_masks(context)):
             if mask & bit:
                 source = self.sources[index].update(context.restrict_to_threads(mask), event)

@@ -167,11 +167,17 @@ class Context(msgspec.Struct, frozen=True, gc=False):
 
     def with_thread_busy(self, thread: Thread) -> Context:
         """Return a copy of the context in which the thread is busy."""
-        return msgspec.structs.replace(self, free=self.free & ~self.get_thread_bit(thread))
+        free = self.free & ~self.get_thread_bit(thread)
+        return Context(
+            self.time, self.concurrency, self.threads, free, self.processes, self.random, self.streams
+        )
 
     def with_thread_free(self, thread: Thread) -> Context:
         """Return a copy of the context in which the thread is free."""
-        return msgspec.structs.replace(self, free=self.free | self.get_thread_bit(thread))
+        free = self.free | self.get_thread_bit(thread)
+        return Context(
+            self.time, self.concurrency, self.threads, free, self.processes, self.random, self.streams
+        )
 
     def with_new_process(self, thread: Thread) -> Context:
         """Return a copy of the context in which the thread runs a new process, as it must after an operation
@@ -190,6 +196,10 @@ class Context(msgspec.Struct, frozen=True, gc=False):
     def get_thread_bit(self, thread: Thread) -> int:
         """Return the bit mask that contains only this thread."""
         return 1 << self.concurrency if isinstance(thread, str) else 1 << thread
+
+    def get_process_bit(self, process: int | str) -> int:
+        """Return the bit mask that contains only the thread on which a process runs or ran."""
+        return 1 << (self.concurrency if isinstance(process, str) else process % self.concurrency)
 
     def get_thread_of_process(self, process: int | str) -> Thread:
         """Return the thread on which a process runs or ran."""

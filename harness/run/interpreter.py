@@ -48,6 +48,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.generator.core import EXHAUSTED
 from splitbrain.harness.history import NEMESIS, Op, OpType
+from splitbrain.harness.run.alarms import Alarm, ReusableTimeout
 from splitbrain.harness.run.recorder import Recorder, UnrecordableValue
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.test import Client
@@ -295,7 +296,7 @@ class Interpreter:
         thread = self._context.get_thread_of_process(process)
         if operation.kind == "invoke":
             node = None if isinstance(thread, str) else self._nodes[thread]
-            kind: OpType = "info" if isinstance(thread, str) else "invoke"
+            kind: OpType = "info" if node is None else "invoke"
             # If this raises, the operation has not begun.
             event = self._recorder.record(
                 kind, process, operation.f, operation.key, operation.value, None, node
@@ -397,14 +398,12 @@ class Interpreter:
         does.
         """
         client: Client | None = None
-        overdue_timer: asyncio.TimerHandle | None = None
+        overdue_alarm = Alarm(lambda: self._abandon_slow_operation(thread, operation))
+        timeout = ReusableTimeout(self._operation_timeout)
         try:
             while True:
                 operation = await self._await_next_operation(thread)
-                seconds = PATIENCE + self._waits(operation)
-                overdue_timer = self._loop.call_later(
-                    seconds, self._abandon_slow_operation, thread, operation
-                )
+                overdue_alarm.set(PATIENCE + self._waits(operation))
                 why, usable, attempt = None, True, OperationAttempt()
                 if client is None:
                     client, why = await self._open_thread_client(thread)
@@ -412,8 +411,8 @@ class Interpreter:
                     ended: _Outcome = "fail", operation.value, why
                 else:
                     ATTEMPT.set(attempt)
-                    ended, usable = await self._perform_client_operation(thread, client, operation)
-                overdue_timer.cancel()
+                    ended, usable = await self._perform_client_operation(thread, client, operation, timeout)
+                overdue_alarm.clear()
                 overdue = operation.process in self._overdue
                 if client is not None and (not usable or overdue):
                     self._discard_client(thread, client)
@@ -424,8 +423,8 @@ class Interpreter:
         except Exception as failure:  # as above
             self.abort_with_error(failure)
         finally:
-            if overdue_timer is not None:
-                overdue_timer.cancel()
+            overdue_alarm.close()
+            timeout.close()
             if client is not None:
                 self._discard_client(thread, client)
 
@@ -453,11 +452,11 @@ class Interpreter:
             )
 
     async def _perform_client_operation(
-        self, thread: int, client: Client, operation: Operation
+        self, thread: int, client: Client, operation: Operation, timeout: ReusableTimeout
     ) -> tuple[_Outcome, bool]:
         """Perform an operation. Return its outcome, and whether the client can be used again."""
         try:
-            async with asyncio.timeout(self._operation_timeout):
+            with timeout:
                 return ("ok", await client.invoke(operation), None), True
         except Refused as refusal:
             ended: _Outcome = "fail", operation.value, str(refusal) or "refused"

@@ -131,8 +131,10 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
     def check_invariants_after_step(self, node: str) -> None:
         """Raise InvariantViolated if any invariant has been violated. Call this after each step of an
         agent."""
-        violations = [self._gossip.violation, *(raft.violation for raft in self._raft.values())]
-        violation = next((one for one in violations if one is not None), None)
+        violation: Exception | None = self._gossip.violation
+        for raft in self._raft.values():
+            if violation is None:
+                violation = raft.violation
         if violation is not None:
             text = str(violation)
             for name, program in self._programs.items():
