@@ -186,7 +186,8 @@ class Workload(Protocol, metaclass=KeepsOldNames):
         """Return the minimum number of seconds for which clients keep running after the last fault is healed.
 
         This lets checkers observe the recovery. With the default, 0, clients stop once every node has
-        responded again.
+        responded again. The time counts from the end of the main phase. A workload that only observes the
+        system can set the attribute `is_passive = True`, and the time then counts from the last fault's end.
         """
         return 0.0
 

@@ -25,6 +25,7 @@ class Gossip(Workload):
     name = "gossip"
     time_limit = 50.0
     rate = 20.0
+    is_passive = True
 
     def generator(self, test: Test) -> Source:
         return gen.repeat(Operation("members"))

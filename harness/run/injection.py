@@ -12,6 +12,7 @@ from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.timeline import (
     PLANNED,
     faults,
+    find_last_heal_time_ns,
     is_fault_operation,
     is_fault_start,
     list_effective_faults,
@@ -140,6 +141,12 @@ class FaultInjector:
                     lookups, environment.system, environment.cluster, environment.options
                 )
             )
+
+    def find_fault_free_time_ns(self) -> int | None:
+        """Return the time since which no fault has been active, or None if one may still be active."""
+        history = History(list(self._events))
+        heal_ns = find_last_heal_time_ns(history)
+        return None if heal_ns is None else max([heal_ns, *(fault.end_ns for fault in faults(history))])
 
     def list_ineffective_fault_kinds(self) -> list[str]:
         """Return the types of fault, such as "partition", that were requested but never took effect.

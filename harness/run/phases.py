@@ -206,9 +206,9 @@ class PhaseRunner:
         return left
 
     async def _run_recovery_phase(self, clients: Generator) -> Generator | None:
-        return await RecoveryPhase(self.test, self.cluster, self.driver, self.left_out, self.crowding).run(
-            clients
-        )
+        since_ns = self.injector.find_fault_free_time_ns()
+        phase = RecoveryPhase(self.test, self.cluster, self.driver, self.left_out, self.crowding, since_ns)
+        return await phase.run(clients)
 
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:

@@ -38,7 +38,9 @@ class RecoveryPhase:
         driver: PhaseDriver,
         left_out: Set[str],
         crowding: CpuLoadMonitor | None = None,
+        fault_free_since_ns: int | None = None,
     ) -> None:
+        self._fault_free_since_ns = fault_free_since_ns
         self.crowding = crowding
         self.test = test
         self.cluster = cluster
@@ -78,6 +80,9 @@ class RecoveryPhase:
         """When the clients began their normal operations."""
         script = test.script
         earliest = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
+        if getattr(test.workload, "is_passive", False) and self._fault_free_since_ns is not None:
+            # The workload has been observing the recovery since the last fault ended.
+            earliest, lasting = max(earliest, self._fault_free_since_ns + lasting), 0
 
         answered: dict[str | None, int] = {}
         """When an operation on each node last ended, with whatever outcome."""
