@@ -176,6 +176,22 @@ class TopologicallySortedGraph(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
+def sort_nodes_by_component(component: NDArray[np.int32], count: int) -> NDArray[np.int64]:
+    """Return the nodes in the order of their components, which are numbered below `count`. It is a counting
+    sort."""
+    first = np.zeros(count + 1, np.int64)
+    for v in range(len(component)):
+        first[component[v] + 1] += 1
+    for number in range(count):
+        first[number + 1] += first[number]
+    order = np.empty(len(component), np.int64)
+    for v in range(len(component)):
+        order[first[component[v]]] = v
+        first[component[v]] += 1
+    return order
+
+
+@njit(cache=True, nogil=True)
 def compute_successor_vector_clocks(
     graph: TopologicallySortedGraph, chains: TransactionChains, first_chain: int, clocks: NDArray[np.int32]
 ) -> None:
@@ -189,25 +205,29 @@ def compute_successor_vector_clocks(
     edge_offsets, targets, component, order = graph.edge_offsets, graph.targets, graph.component, graph.order
     width = clocks.shape[1]
     clocks[:] = NEVER
+    clock = np.empty(width, np.int32)  # a separate array lets the compiler vectorize the inner loops
     low = 0
     while low < len(order):
         high = low + 1
         while high < len(order) and component[order[high]] == component[order[low]]:
             high += 1
-        own = order[low]  # the nodes of one component share a clock
+        for c in range(width):  # the nodes of one component share a clock
+            clock[c] = NEVER
         for n in range(low, high):
             v = order[n]
             for i in range(edge_offsets[v], edge_offsets[v + 1]):
                 if graph.allowed_edge_types[graph.edge_types[i]]:
                     w = targets[i]
                     for c in range(width):
-                        clocks[own, c] = min(clocks[own, c], clocks[w, c])
+                        clock[c] = min(clock[c], clocks[w, c])
             if v < len(chains.chain):
-                c = chains.chain[v] - first_chain
-                if 0 <= c < width:
-                    clocks[own, c] = min(clocks[own, c], chains.position[v])
-        for n in range(low + 1, high):
-            clocks[order[n]] = clocks[own]
+                column = chains.chain[v] - first_chain
+                if 0 <= column < width:
+                    clock[column] = min(clock[column], chains.position[v])
+        for n in range(low, high):
+            v = order[n]
+            for c in range(width):
+                clocks[v, c] = clock[c]
         low = high
 
 
@@ -225,28 +245,31 @@ def compute_predecessor_vector_clocks(
     edge_offsets, targets, component, order = graph.edge_offsets, graph.targets, graph.component, graph.order
     width = clocks.shape[1]
     clocks[:] = -1
+    clock = np.empty(width, np.int32)  # as in `compute_successor_vector_clocks`
     high = len(order)
     while high > 0:
         low = high - 1
         while low > 0 and component[order[low - 1]] == component[order[low]]:
             low -= 1
-        own = order[low]
+        for c in range(width):
+            clock[c] = -1
         for n in range(low, high):
             v = order[n]
             for c in range(width):
-                clocks[own, c] = max(clocks[own, c], clocks[v, c])
+                clock[c] = max(clock[c], clocks[v, c])
             if v < len(chains.chain):
-                c = chains.chain[v] - first_chain
-                if 0 <= c < width:
-                    clocks[own, c] = max(clocks[own, c], chains.position[v])
+                column = chains.chain[v] - first_chain
+                if 0 <= column < width:
+                    clock[column] = max(clock[column], chains.position[v])
         for n in range(low, high):
             v = order[n]
-            clocks[v] = clocks[own]
+            for c in range(width):
+                clocks[v, c] = clock[c]
             for i in range(edge_offsets[v], edge_offsets[v + 1]):
                 if graph.allowed_edge_types[graph.edge_types[i]]:
                     w = targets[i]
                     for c in range(width):
-                        clocks[w, c] = max(clocks[w, c], clocks[own, c])
+                        clocks[w, c] = max(clocks[w, c], clock[c])
         high = low
 
 
@@ -342,6 +365,21 @@ def _have_common_written_key(writers: WritersByKey, transaction: int, other_tran
 
 
 @njit(cache=True, nogil=True)
+def _find_first_at_least(values: NDArray[np.int32], low: int, high: int, least: int) -> int:
+    """Return the first index in the sorted `values[low:high]` whose value is at least `least`, or `high`.
+
+    Most ranges have one or two values, so `np.searchsorted` would spend its time on making the slice.
+    """
+    while low < high:
+        middle = (low + high) >> 1
+        if values[middle] < least:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+@njit(cache=True, nogil=True)
 def infer_rw_edges(
     reads: ReadTable, writers: WritersByKey, chains: TransactionChains, is_on_no_cycle: NDArray[np.bool_],
     first_chain: int, clocks: NDArray[np.int32], previous_clock_sums: NDArray[np.int64], edge_type: int,
@@ -378,7 +416,7 @@ def infer_rw_edges(
             continue
         k = reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
-        for s in range(begin + np.searchsorted(writers.chain[begin:end], first_chain), end):
+        for s in range(_find_first_at_least(writers.chain, begin, end, first_chain), end):
             chain = writers.chain[s]
             if chain >= first_chain + clocks.shape[1]:
                 break
@@ -388,7 +426,7 @@ def infer_rw_edges(
                 if chain == chains.chain[writer]:
                     since = chains.position[writer] + 1
             low, high = writers.first[s], writers.first[s + 1]
-            at = low + np.searchsorted(writers.position[low:high], since)
+            at = _find_first_at_least(writers.position, low, high, since)
             if at == high:
                 continue
             other = writers.transaction[at]
@@ -437,7 +475,7 @@ def infer_ww_edges(
             continue
         k = reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
-        for s in range(begin + np.searchsorted(writers.chain[begin:end], first_chain), end):
+        for s in range(_find_first_at_least(writers.chain, begin, end, first_chain), end):
             chain = writers.chain[s]
             if chain >= first_chain + clocks.shape[1]:
                 break
@@ -445,7 +483,7 @@ def infer_ww_edges(
             if chain == chains.chain[reader]:
                 until = chains.position[reader] - 1
             low, high = writers.first[s], writers.first[s + 1]
-            at = low + np.searchsorted(writers.position[low:high], until, side="right") - 1
+            at = _find_first_at_least(writers.position, low, high, until + 1) - 1
             if at < low:
                 continue
             other = writers.transaction[at]

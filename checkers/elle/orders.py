@@ -85,9 +85,8 @@ class AssumedWriteOrder:
 
     def __post_init__(self) -> None:
         target = self.second.transaction
-        readers = (reader for reader in self.first.readers if reader != target)
-        edges = (self.first.transaction, target, WW), *((reader, target, RW) for reader in readers)
-        self.edges = edges
+        reads = [(reader, target, RW) for reader in self.first.readers if reader != target]
+        self.edges = (self.first.transaction, target, WW), *reads
 
 
 _Edge = tuple[int, int, int]

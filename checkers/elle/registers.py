@@ -319,7 +319,7 @@ class DependencyInference:
             np.bincount(component, minlength=count)[component] == 1
         )  # skip nodes on a cycle, from which anything would follow
         sorted_graph = _inference.TopologicallySortedGraph(
-            *rows, allowed_edge_types, component, np.argsort(component, kind="stable")
+            *rows, allowed_edge_types, component, _inference.sort_nodes_by_component(component, count)
         )
         room = 4 * len(self._reads.key) + 1024
         inferred = _inference.InferredEdges(
