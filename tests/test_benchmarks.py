@@ -33,6 +33,8 @@ BENCHMARKS = {
     "gossip_scale": ("benchmarks/gossip_scale.py --agents=10 --seconds=2 --output={out}", "| 10"),
     "hostile": ("-m benchmarks.hostile --inputs=100", "no findings"),
     "run_loop": ("benchmarks/run_loop.py 500", "{"),
+    "scale": ("benchmarks/scale.py --operations=1000 --runs=1", "simulated runs in one process"),
+    "targets": ("-m benchmarks.targets small-checks --baseline=HEAD --rounds=1", "`elle-py` on six events"),
     "raft_seeds": ("-m benchmarks.raft_seeds --seeds=0:1", "0 failures in 1 seeds"),
     "soak": ("benchmarks/soak.py --minutes=0.05 --nemesis=none --nodes=1 --store={out}", "oldest agent"),
     "zones": ("benchmarks/zones.py --operations=1000", "invalid"),

@@ -1,0 +1,1 @@
+"""The speed targets, each measured against an earlier release or a peer. See `__main__`."""
