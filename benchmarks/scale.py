@@ -39,11 +39,12 @@ def check_history(operations: int) -> tuple[float, int]:
 
 def sweep(runs: int) -> Iterator[tuple[int, float, int]]:
     """Simulate `runs` seeds. Yield the runs, seconds and peak memory after a tenth, and at the end."""
-    plan = SweepPlan(workloads=("register",), nemesis="kill", nodes=3, rate=20.0, time_limit=2.0)
+    plan = SweepPlan(workloads=("register",), nemesis="kill", nodes=3, servers=3, rate=20.0, time_limit=2.0)
     run_seed(plan, "register", 0)
     began = time.process_time()
     for done in range(1, runs + 1):
-        run_seed(plan, "register", done)
+        result = run_seed(plan, "register", done)
+        assert result.operations, result.summary
         if done % 50 == 0:
             print(f"{done} of {runs} runs", file=sys.stderr)
         if done in (runs // 10, runs):
