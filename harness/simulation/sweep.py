@@ -34,7 +34,7 @@ from splitbrain.harness.store import Outcome
 from splitbrain.harness.workers import capacity
 
 RUNS_PER_PROCESS = 100
-"""The number of runs after which worker processes are replaced, because each run leaks a few megabytes."""
+"""The number of runs after which worker processes are replaced, in case a simulated program leaks."""
 
 
 @dataclass

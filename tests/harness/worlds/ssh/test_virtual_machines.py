@@ -77,17 +77,21 @@ def world(machines: VirtualMachines) -> Ssh:
     return made
 
 
-BESIDES = SHAPE_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES | SYSCALL_CAPABILITIES
+SHAPES = SHAPE_CAPABILITIES - {"message order"}
+"""Holding messages needs iptables, which the machines lack."""
+BESIDES = SHAPES | DISK_CAPABILITIES | RESET_CAPABILITIES | SYSCALL_CAPABILITIES
 """What Debian's kernels can do besides clocks, also those for clouds."""
 CHECKS = [
     one
     for one in conformance.CHECKS
-    if one.needs <= CAPABILITIES | SHAPE_CAPABILITIES | RESET_CAPABILITIES | CLOCK_CAPABILITIES
+    if one.needs <= CAPABILITIES | SHAPES | RESET_CAPABILITIES | CLOCK_CAPABILITIES
 ]
 
 
 def test_what_a_kernel_can_do_is_known_before_a_run(machines: VirtualMachines) -> None:
-    assert world(machines).detect_extra_capabilities() == BESIDES | CLOCK_CAPABILITIES
+    there = world(machines)
+    assert there.detect_extra_capabilities() == BESIDES | CLOCK_CAPABILITIES
+    assert "iptables" in there.explain_missing_capabilities()["message order"]
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=str)
