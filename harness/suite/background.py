@@ -30,8 +30,10 @@ from splitbrain.harness.night.import_path import build_worker_environment, resto
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.workers import capacity
 
-_LIGHT_OPTIONS = ("--nemesis", "--seed", "--store", "--time-limit", f"--world={options.REAL_WORLD}")
+_LIGHT_OPTIONS = ("--seed", "--store", "--time-limit", f"--world={options.REAL_WORLD}")
 """The options that do not make a run need more of the machine."""
+_LIGHT_FAULTS = tuple(f"--nemesis={name}" for name in ("none", "partition", "kill", "pause"))
+"""The faults that do not slow a node down. Beside others, a second cluster could make a node miss a bound."""
 _POLL_SECONDS = 0.1
 
 
@@ -45,7 +47,7 @@ def can_overlap_runs(config: pytest.Config, items: Sequence[pytest.Item]) -> boo
         and not hasattr(config, "workerinput")
         and not config.option.setuponly
         and options.get_option_value(config.option, "world") == options.REAL_WORLD
-        and all(word.startswith(_LIGHT_OPTIONS) for word in given)
+        and all(word.startswith(_LIGHT_OPTIONS) or word in _LIGHT_FAULTS for word in given)
         and capacity.count_usable_cores() > 1
     )
 
@@ -72,7 +74,9 @@ class BackgroundRun:
     def follow(self, terminal: TextIO) -> tuple[Path, Results] | None:
         """Copy the run's output to `terminal` until the run ends, and return its directory and results.
 
-        Return None if the process ended without results. Raises KeyboardInterrupt if Ctrl-C caused that.
+        Return None if the process ended before the first operation, so that the run can be repeated. If it
+        ended later without results, raise StoreError, because a repetition could hide a violation. Raises
+        KeyboardInterrupt if Ctrl-C ended it without results.
         """
         with (self._files / "output").open(errors="replace") as output:
             has_ended = False
@@ -84,12 +88,16 @@ class BackgroundRun:
                     print(output.read(), end="", file=terminal, flush=True)
                 except KeyboardInterrupt:
                     self._interrupt()
-        if self._process.returncode == 0:
-            directory = Path((self._files / "directory").read_text())
-            with suppress(FileNotFoundError, store.StoreError):  # the store may have been full
-                return directory, store.read_results(directory)
+        directory = None
+        with suppress(FileNotFoundError, store.StoreError):  # the store may have been full
+            directory = (self._files / "directory").readlink()
+            return directory, store.read_results(directory)
         if self._is_interrupted:
             raise KeyboardInterrupt
+        if directory is not None and _has_events(directory / "history.jsonl"):
+            raise store.StoreError(
+                f"{directory}: the run ended without a verdict. Check its history with `splitbrain check`"
+            )
         return None
 
     def close(self) -> None:
@@ -108,8 +116,13 @@ class BackgroundRun:
         self._process.send_signal(signal.SIGINT)
 
 
+def _has_events(history: Path) -> bool:
+    return history.exists() and history.stat().st_size > 0
+
+
 def _main(files: Path, root: Path) -> None:
     from splitbrain.harness import assembly, execution, registry
+    from splitbrain.harness.run.crowding import CpuLoadMonitor
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.worlds import linux
 
@@ -119,10 +132,12 @@ def _main(files: Path, root: Path) -> None:
     record = msgspec.json.decode((files / "record").read_bytes(), type=TestRecord)
     test, world = assembly.build_test(record), registry.create_world(record.world)
     try:
-        directory, _ = execution.execute_run(record, test, world, root, sys.stdout)
-    except (KeyboardInterrupt, execution.MissingDependency, store.StoreError, UnwritableHistory):
-        sys.exit(1)  # the session repeats the run, and reports the error
-    (files / "directory").write_text(str(directory))
+        began = (files / "directory").symlink_to
+        execution.execute_run(record, test, world, root, sys.stdout, began=began, crowding=CpuLoadMonitor())
+    except KeyboardInterrupt:
+        sys.exit(1)
+    except (execution.MissingDependency, store.StoreError, UnwritableHistory) as error:
+        sys.exit(str(error))
 
 
 if __name__ == "__main__":
