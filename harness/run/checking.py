@@ -18,6 +18,7 @@ Rules
 from __future__ import annotations
 
 import threading
+import time
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -28,7 +29,7 @@ import msgspec
 from splitbrain.harness import report, store
 from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
 from splitbrain.harness.history import History
-from splitbrain.harness.kernels.timing import read_checker_clock
+from splitbrain.harness.kernels.timing import COMPILATION, read_checker_clock
 from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
@@ -326,11 +327,15 @@ def verdict_to_outcome(verdict: Verdict) -> Outcome:
     return verdict.valid
 
 
+_INTERPRETER_SECONDS_MAX = 120.0
+"""Far more than the budget for interpreting. Only a kernel that is stuck in a loop needs so long."""
+
+
 def run_checker_with_timeout(checker: Checker, history: History, timeout: float) -> Verdict:
     """Run one checker on the history, and return its verdict.
 
     The verdict is `unknown` if the checker raises an exception, or takes longer than `timeout` seconds. The
-    time for compiling or interpreting kernels does not count.
+    time for compiling kernels does not count, nor do `_INTERPRETER_SECONDS_MAX` of interpreting them.
     """
     verdicts: list[Verdict] = []
 
@@ -343,11 +348,20 @@ def run_checker_with_timeout(checker: Checker, history: History, timeout: float)
 
     # A thread that times out can be abandoned, and a daemon does not keep the process alive.
     thread = threading.Thread(target=run_checker, name=f"checker {checker.name}", daemon=True)
-    deadline = read_checker_clock() + timeout
+    began, began_with_interpreting = read_checker_clock(), _read_clock_without_compilation()
+
+    def compute_seconds_spent() -> float:
+        with_interpreting = _read_clock_without_compilation() - began_with_interpreting
+        return max(read_checker_clock() - began, with_interpreting - _INTERPRETER_SECONDS_MAX)
+
     thread.start()
-    while thread.is_alive() and (left := deadline - read_checker_clock()) > 0:
+    while thread.is_alive() and (left := timeout - compute_seconds_spent()) > 0:
         thread.join(left)
     return verdicts[0] if verdicts else _make_unknown_verdict(checker, f"no verdict within {timeout:g} s", "")
+
+
+def _read_clock_without_compilation() -> float:
+    return time.monotonic() - COMPILATION.get_compilation_seconds()
 
 
 def _validate_verdict(verdict: Verdict) -> Verdict:

@@ -16,6 +16,7 @@ from splitbrain.checkers.faults import FaultEffectiveness
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
+from splitbrain.harness.kernels.timing import OVERHEAD
 from splitbrain.harness.run.checking import (
     check_and_write_results,
     check_history_and_decide_outcome,
@@ -192,6 +193,20 @@ def test_a_checker_that_takes_too_long_is_unknown() -> None:
     verdict = run_checker_with_timeout(Says(dawdle), HISTORY, timeout=0.05)
     released.set()
     assert verdict.valid == "unknown" and "no verdict within 0.05 s" in verdict.summary
+
+
+def test_a_kernel_that_is_stuck_in_the_interpreter_times_out(monkeypatch) -> None:
+    monkeypatch.setattr("splitbrain.harness.run.checking._INTERPRETER_SECONDS_MAX", 0.05)
+    released = threading.Event()
+
+    def interpret_forever() -> Verdict:
+        with OVERHEAD:
+            released.wait(30)
+        return VALID.work()
+
+    verdict = run_checker_with_timeout(Says(interpret_forever), HISTORY, timeout=0.05)
+    released.set()
+    assert verdict.valid == "unknown"
 
 
 def test_what_a_checker_compiles_is_not_counted() -> None:
