@@ -146,7 +146,15 @@ class FaultInjector:
         """Return the time since which no fault has been active, or None if one may still be active."""
         history = History(list(self._events))
         heal_ns = find_last_heal_time_ns(history)
-        return None if heal_ns is None else max([heal_ns, *(fault.end_ns for fault in faults(history))])
+        if heal_ns is None:
+            return None
+        # A stop may restart a node that has crashed, although no fault was active.
+        restarts = (
+            event.time
+            for event in self._events
+            if isinstance(event.value, dict) and (event.value.get("restarted") or event.value.get("nodes"))
+        )
+        return max([heal_ns, *restarts, *(fault.end_ns for fault in faults(history))])
 
     def list_ineffective_fault_kinds(self) -> list[str]:
         """Return the types of fault, such as "partition", that were requested but never took effect.
