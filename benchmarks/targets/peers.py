@@ -62,7 +62,7 @@ def _measure_rates(command: str, scratch: Path) -> dict[str, float]:
             script.write_text(f'wrk.method = "{method}"\n' + 'wrk.body = "value"\n' * (method == "PUT"))
             url = f"http://{leader}:{HTTP_PORT}{_PATH}{query}"
             output = run_command(["wrk", "-t1", "-c64", f"-d{_LOAD_SECONDS}s", f"-s{script}", url])
-            if "Non-2xx" in output:
-                raise MeasurementFailed(f"{command} refused {load}:\n{output}")
+            if "Non-2xx" in output or "Socket errors" in output:
+                raise MeasurementFailed(f"{command} failed some {load}:\n{output}")
             rates[load] = float(re.findall(r"Requests/sec:\s*([\d.]+)", output)[0])
     return rates

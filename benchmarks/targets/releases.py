@@ -16,6 +16,7 @@ from benchmarks.targets.comparison import CHECKOUT, Comparison, Setup, run_pytho
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 
+_PACKAGES = ("checkers", "harness", "impl", "nemesis", "workloads")
 _REGISTER_HISTORY = """\
 {:index 0 :type :invoke :process 0 :f :write :value 1}
 {:index 1 :type :ok :process 0 :f :write :value 1}
@@ -55,7 +56,7 @@ def _measure_first_run(tree: Path, scratch: Path) -> _FirstRun:
     directory = Path(tempfile.mkdtemp(dir=scratch))
     store = directory / "store"
     arguments = ("-m", "pytest", "harness/", "--nemesis=partition", f"--store={store}")
-    run_python(tree, "-m", "compileall", "-q", "-j0", "splitbrain/harness", "splitbrain/impl")  # as pip does
+    run_python(tree, "-m", "compileall", "-q", *(f"splitbrain/{name}" for name in _PACKAGES))  # as pip does
     began = time.time()
     run_python(tree, *arguments, environment={"NUMBA_CACHE_DIR": str(directory / "cache")})
     seconds = time.time() - began
