@@ -365,7 +365,7 @@ def _have_common_written_key(writers: WritersByKey, transaction: int, other_tran
 
 
 @njit(cache=True, nogil=True)
-def _find_first_at_least(values: NDArray[np.int32], low: int, high: int, least: int) -> int:
+def _find_first_at_least(values: NDArray[np.int32], low: int, high: int, least: int | np.int32) -> int:
     """Return the first index in the sorted `values[low:high]` whose value is at least `least`, or `high`.
 
     Most ranges have one or two values, so `np.searchsorted` would spend its time on making the slice.
