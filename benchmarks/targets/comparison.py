@@ -37,7 +37,7 @@ class Comparison:
             f"{figure:,.0f} {self.unit}" if figure >= 100 else f"{figure:.3g} {self.unit}"
             for figure in (self.ours, self.theirs)
         )
-        target = f"{self.target:.2g}, {'met' if ratio >= self.target else 'missed'}"
+        target = f"{self.target:.2f}, {'met' if ratio >= self.target else 'missed'}"
         return f"| {self.work} | {ours} | {self.other}: {theirs} | {ratio:.2f} | {target} |"
 
 
