@@ -13,7 +13,9 @@ _LOST = "Acknowledged writes were lost"
 _DIVERGED = "Replicas have diverged"
 _UNLISTED = "*"
 _INVARIANT_NAME_MAX = 40
-_STALE_UPDATE = re.compile(r"Stale read(?=(?: on key .*?)?: process [^,]* replaced )")
+_STALE_UPDATE = re.compile(
+    r"Stale read(?=(?: on key (?:(?!: process ).)*)?: process \S+(?: on \S+)? replaced )"
+)
 """The start of evidence whose kind is "stale-read", but whose operation is a compare-and-set."""
 
 _HEADLINES: Mapping[str, str] = {
@@ -47,6 +49,8 @@ _HEADLINES: Mapping[str, str] = {
     "leases/early-expiry": "A lease expired although it was kept alive",
     "transactions": "Transactions are not isolated as promised",
     "counter": "The counter is wrong",
+    "assertions": "An assertion inside the system failed",
+    "script": "The scripted test failed",
     _UNLISTED: "",
     "linearizable": "Not linearizable",
     "revisions/missed-event": "A watch missed an event",

@@ -13,6 +13,7 @@ from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.report import formatting, run_files, run_logs
+from splitbrain.harness.report.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
 from splitbrain.harness.store import ProblemRecord, protocol_trace
@@ -321,3 +322,14 @@ def test_faults_between_two_events_of_a_diagram_are_drawn_in_their_order() -> No
     faults = [LabelledFault(10, 20, "", "kill"), LabelledFault(30, 40, "", "pause")]
     kill, pause = lay_out_fault_bands([(0, 100.0), (50, 200.0)], 300.0, faults)
     assert 100 < kill.x < kill.x + kill.width < pause.x < pause.x + pause.width < 200
+
+
+def test_a_read_of_a_value_that_a_compare_and_set_replaced_stays_a_stale_read() -> None:
+    read = (
+        "Stale read on key r1: process 2 on n2 read 2 although it had been replaced: process 6 on n1 "
+        "replaced 2 by 6"
+    )
+    assert relabel_stale_compare_and_set(read) == read
+    assert relabel_stale_compare_and_set("Stale read on key r1: process 6 on n1 replaced 2 by 6").startswith(
+        "Stale compare"
+    )
