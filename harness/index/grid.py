@@ -74,7 +74,7 @@ def build_grids(nights: Sequence[NightRuns], planned: NightRecord | None) -> lis
     for night in nights[-LOOKED_BACK:]:
         for run in night.runs:
             (tonight if night is nights[-1] else earlier)[run.comparison_key].append(run)
-    waiting = _index_entries_by_configuration(planned) if planned is not None else {}
+    waiting = _index_entries_by_configuration(planned, nights[-1].runs) if planned is not None else {}
     places = dict.fromkeys([*tonight, *waiting, *earlier])
     cells = {
         place: _build_cell(tonight.get(place, []), waiting.get(place), earlier.get(place, []))
@@ -105,15 +105,31 @@ def _severity_sort_key(cells: Iterable[OutcomeCell | None]) -> tuple[int, ...]:
     return tuple(sorted(WEIGHT.index(cell.outcome) for cell in cells if cell and cell.outcome)) or (99,)
 
 
-def _index_entries_by_configuration(planned: NightRecord) -> dict[_Series, EntryRecord]:
-    """Return the night's planned entries, keyed by (system, world, workload, nemesis, options)."""
+def _index_entries_by_configuration(
+    planned: NightRecord, runs: Sequence[RunSummary]
+) -> dict[_Series, EntryRecord]:
+    """Return the night's planned entries, keyed by (system, world, workload, nemesis, options).
+
+    The options are those of the entry's runs, or of the runs of another entry with the same options. An entry
+    may leave some to be filled in, such as the number of nodes that `--containers` implies.
+    """
+    options_by_run = {run.run: run.options for run in runs}
+    resolved = {
+        (entry.system, entry.world, *entry.options): options_by_run[run.folder]
+        for entry in planned.entries
+        for run in entry.runs
+        if run.folder in options_by_run
+    }
     return {
         (
             entry.system,
             entry.world,
             entry.workload,
             entry.nemesis,
-            format_distinguishing_options(entry.redacted_options),
+            resolved.get(
+                (entry.system, entry.world, *entry.options),
+                format_distinguishing_options(entry.redacted_options),
+            ),
         ): entry
         for entry in planned.entries
     }

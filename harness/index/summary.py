@@ -30,7 +30,10 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
     night = view.nights[-1].name if view.nights else ""
     for bug in view.bugs:
         if bug.status == "fixed" and bug.fixed_in == night:
-            yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.describe_bug_history(bug))}"
+            yield (
+                f"\n**{escape_markdown(words.format_bug_title(bug))}.** "
+                f"{escape_markdown(words.describe_bug_history(bug))}"
+            )
     if view.hunt is not None:
         yield ""
         for cause in view.hunt.failures:
@@ -42,7 +45,10 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
 
 
 def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
-    yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.describe_bug_history(bug))}"
+    yield (
+        f"\n**{escape_markdown(words.format_bug_title(bug))}.** "
+        f"{escape_markdown(words.describe_bug_history(bug))}"
+    )
     if bug.runs and bug.runs[0].said:
         yield f"\n> {escape_markdown(bug.runs[0].said)}"
     step = suggest_command(view.store.root, bug)

@@ -236,6 +236,11 @@ def format_system_version(run: RunSummary) -> str:
     return f"{run.system} {run.version}".rstrip()
 
 
+def format_bug_title(bug: Bug) -> str:
+    """Return a bug's symptom with the software that shows it, such as "Stale reads in etcd 3.4.30"."""
+    return f"{bug.symptom} in {format_system_version(bug.last)}"
+
+
 def format_bug_frequency(failures: int, runs: int) -> str:
     """Say that a bug showed in `failures` of `runs` runs, as in "3 of 8 runs that could show it"."""
     if runs == 1:

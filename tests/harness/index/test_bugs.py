@@ -7,10 +7,12 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
+from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights, words
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.nights import NightRuns
+from splitbrain.harness.index.summary import format_markdown
 from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store import night as record
@@ -243,3 +245,19 @@ def test_a_line_that_was_cut_short_is_written_again(six_nights: Nights) -> None:
         assert len(kept.by_run) == 23
         nights.read_store(six_nights.root, kept)
     assert len(digests.read(six_nights.root)) == 24
+
+
+def test_the_summary_has_no_row_for_an_entry_whose_run_filled_in_its_options(nights: Nights) -> None:
+    ran = nights.run(("set", "none", "loses writes"), "1.0", 5)
+    test = store.read_test_record(ran)
+    store.write_test_record(
+        ran, msgspec.structs.replace(test, nodes=["a", "b", "c"], servers=3, bug="Forgets")
+    )
+    done = entry(
+        "set", state="done", runs=[record.RunRecord(folder=f"set-none/{ran.name}", outcome="invalid")]
+    )
+    plan(nights, done, entry("register", state="interrupted"))
+    summary = format_markdown(build_night_view(look(nights)))
+    rows = [line for line in summary.splitlines() if line.startswith(("| set", "| register"))]
+    assert rows == ["| set --nodes=3 | ❌ invalid |", "| register --nodes=3 | interrupted |"]
+    assert "**Acknowledged writes were lost in memory 1.0, with Forgets.**" in summary
