@@ -27,6 +27,7 @@ from splitbrain.harness.store import (
     TestRecord,
     VerdictSettingsRecord,
 )
+from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
 _HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
@@ -79,7 +80,9 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         system.get_fault_duration_seconds(options),
         chosen.long_fault_seconds(system, options),
     )
-    timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
+    timing = replace(
+        timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0, nodes=options.nodes
+    )
     if record.world == "sim":  # Simulated time is cheap, so each seed draws its own fault timing.
         timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))
     test = Test(
@@ -91,7 +94,9 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
             record.nemesis,
             capabilities=capabilities.union(
                 record.besides,
-                () if record.adopted else _get_adapter_capabilities(system, options),
+                _get_adapter_capabilities(system, options)
+                if not record.adopted or (record.compose and is_system_file(record.system))
+                else (),
                 {schedule.SEVERAL_DATACENTERS} if record.datacenters > 1 else (),
             ),
             nodes=len(record.nodes),
@@ -157,6 +162,17 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
     )
 
 
+def create_configured_world(spec: Spec) -> World:
+    """Return the world of a run, configured with the run's options. Raises `registry.UnknownName`."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.worlds import ConfigurableWorld
+
+    world = registry.create_world(spec.world)
+    if isinstance(world, ConfigurableWorld):
+        world.options.update({name: getattr(spec, name, None) for name in world.options})
+    return world
+
+
 def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     """Ask the world's hosts which optional faults they support. Raises SetupError.
 
@@ -206,7 +222,7 @@ def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Worklo
             f"this run's record is too old to list the promises of {record.system}: judging it needs the "
             "adapter"
         )
-    if record.workload not in workloads.get_workload_class_paths():
+    if record.workload not in (*workloads.get_workload_class_paths(), workloads.IDLE):
         raise registry.UnknownName(
             f"the workload {record.workload} is not built in, and a report's code is not imported: judge the "
             "history with --model, or if you trust this file, add --trust"
@@ -282,8 +298,10 @@ def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
 def copy_adapter_and_workload_sources(directory: Path, test: Test) -> None:
     """Copy the source of the adapter, and of a custom workload, into the run's directory."""
     from splitbrain import workloads
+    from splitbrain.harness.systems.described.system import DescribedSystem
 
-    parts: dict[str, object] = {ADAPTER: test.system}
+    # A system file may hold credentials, and its adapter's source says nothing about the system.
+    parts: dict[str, object] = {} if isinstance(test.system, DescribedSystem) else {ADAPTER: test.system}
     if not type(test.workload).__module__.startswith(f"{workloads.__name__}."):
         parts[WORKLOAD] = test.workload
     for name, part in parts.items():
@@ -329,14 +347,20 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the
     run.
     """
+    from splitbrain.checkers.assertions import Assertions
     from splitbrain.checkers.faults import FaultEffectiveness
     from splitbrain.checkers.replicas import Replicas
+    from splitbrain.checkers.script import SCRIPT, ScriptOutcome
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.checkers.unpromised import restrict_checker_to_promise
     from splitbrain.harness.history import UNSUPPORTED
     from splitbrain.harness.systems import Replicated
     from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT
 
+    own: list[Checker] = [Assertions()] if test.options.assertions else []
+    own += [ScriptOutcome()] if test.nemesis.name == SCRIPT else []
+    if not test.has_load:
+        return own
     faults = FaultEffectiveness(
         asked=test.nemesis.asked,
         servers=test.nodes[: test.options.servers],
@@ -364,7 +388,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         available = TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED))
         restricted = restrict_checker_to_promise(available, test.promise, test.nodes)
         judges.append(restricted if test.options.speed == 1 else _TimingSensitiveChecker(restricted))
-    return [*judges, faults]
+    return [*judges, *own, faults]
 
 
 def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:

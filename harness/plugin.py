@@ -15,13 +15,14 @@ from __future__ import annotations
 
 import os
 import zlib
-from collections.abc import Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from splitbrain._compat.autoload import MARKER_HELP
 from splitbrain._compat.finder import forward_names
 from splitbrain.harness import assembly
 from splitbrain.harness.limits import InvalidSetting
@@ -33,6 +34,7 @@ from splitbrain.harness.options import (
     add_options,
     apply_limit_option,
     get_option_value,
+    list_non_default_arguments,
     rerun,
     resolve,
     validate,
@@ -40,8 +42,10 @@ from splitbrain.harness.options import (
 from splitbrain.harness.suite.run import OUTCOME, PromiseTestRun
 
 if TYPE_CHECKING:
+    from splitbrain.harness.scripted.cluster import ScriptedCluster
     from splitbrain.harness.suite.background import BackgroundRun
     from splitbrain.harness.suite.night import PlannedRun, PytestNightRunner
+    from splitbrain.harness.suite.scripted import ScriptedTestRun
     from splitbrain.harness.test import Test
 
 FIXTURE = "splitbrain_promise"
@@ -83,6 +87,10 @@ def pytest_configure(config: pytest.Config) -> None:
     if get_option_value(config.option, "seed") is None:
         same = worker["testrunuid"].encode() if worker else os.urandom(4)
         config.option.splitbrain_seed = zlib.crc32(same)
+    if not hasattr(config.option, rerun.GIVEN):
+        setattr(config.option, rerun.GIVEN, list_non_default_arguments(config.option))
+    if MARKER_HELP not in config.getini("markers"):
+        config.addinivalue_line("markers", MARKER_HELP)
     if get_option_value(config.option, "nightly"):
         config.stash[_NIGHT] = _plan_night(config)
 
@@ -98,6 +106,7 @@ def pytest_configure_node(node: Any) -> None:
 
 _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
 _NIGHT: pytest.StashKey[PytestNightRunner] = pytest.StashKey()
+_SCRIPTED: pytest.StashKey[ScriptedTestRun] = pytest.StashKey()
 _BACKGROUND: pytest.StashKey[BackgroundRun] = pytest.StashKey()
 _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
 """Why this machine cannot run real processes, if the session fell back to the simulator."""
@@ -145,10 +154,19 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
         if get_option_value(config.option, "nightly"):
             config.stash[_HEADER] = config.stash[_NIGHT].format_header_lines()
             return
-        _choose_world(config)
+        check_session_options(config)
         if not hasattr(config, "workerinput"):
-            _check_options(config)
             config.stash[_HEADER] = _format_header_lines(config)
+
+
+def check_session_options(config: pytest.Config) -> None:
+    """Choose the world, and raise UsageError if the runs cannot have these options. Only the first call
+    does."""
+    if _NO_REAL_WORLD in config.stash or get_option_value(config.option, "nightly"):
+        return
+    config.stash[_NO_REAL_WORLD] = resolve.choose_world(config.option)
+    if not hasattr(config, "workerinput"):
+        _check_options(config)
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -158,8 +176,7 @@ def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None
     plans = {"-".join(plan) for plan in _list_workload_nemesis_pairs(config)}
     if _HEADER in config.stash or not any(plan in one.partition("[")[2] for one in ids for plan in plans):
         return
-    _choose_world(config)
-    _check_options(config)
+    check_session_options(config)
     config.stash[_HEADER] = _format_header_lines(config)
     terminal: Any = config.pluginmanager.getplugin("terminalreporter")
     for line in ["", *config.stash[_HEADER]]:
@@ -177,11 +194,10 @@ def _list_selected_workloads(config: pytest.Config) -> list[str]:
     from splitbrain import workloads
 
     asked = get_option_value(config.option, "workload")
-    return list(workloads.DEFAULT) if asked is None else workloads.named(asked)
-
-
-def _choose_world(config: pytest.Config) -> None:
-    config.stash[_NO_REAL_WORLD] = resolve.choose_world(config.option)
+    if asked is not None:
+        return workloads.named(asked)
+    description = resolve.read_system_file(config.option)
+    return list((description and description.promises) or workloads.DEFAULT)
 
 
 def _check_options(config: pytest.Config) -> None:
@@ -198,6 +214,11 @@ def _check_options(config: pytest.Config) -> None:
             ):
                 raise pytest.UsageError(missing)
             unpromised = assembly.explain_missing_promise(test)
+            if resolve.read_system_file(config.option) is not None and not test.system.promises(test.options):
+                file = get_option_value(config.option, "system")
+                raise pytest.UsageError(
+                    f'{file}: it promises nothing; add a line like promises = ["register"]'
+                )
             if unpromised and get_option_value(config.option, "workload") not in (None, "all"):
                 # The user named this workload, and could mistake a skip for a pass.
                 raise pytest.UsageError(f"--workload={workload}: {unpromised}")
@@ -259,6 +280,43 @@ def _start_background_run(config: pytest.Config, items: Sequence[pytest.Item]) -
         config.add_cleanup(run.close)
 
 
+# --- A scripted test -------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def splitbrain_cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedCluster]:
+    """Provide a running cluster, into which the test injects faults itself (`splitbrain.ScriptedCluster`).
+
+    The marker `splitbrain` takes the options of the run as keywords.
+    """
+    from splitbrain.harness.suite.scripted import ScriptedTestRun
+
+    run = request.node.stash[_SCRIPTED] = ScriptedTestRun(request.node)
+    yield run.cluster
+    run.finish(RuntimeError("the test was not called"))
+
+
+@pytest.fixture
+def cluster(splitbrain_cluster: ScriptedCluster) -> ScriptedCluster:
+    """Provide `splitbrain_cluster` under a shorter name. A suite's own fixture of this name comes first."""
+    return splitbrain_cluster
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
+    """End a scripted test's run as part of the test, so that its checkers can fail the test."""
+    __tracebackhide__ = True
+    try:
+        result = yield
+    except BaseException as error:
+        if _SCRIPTED in item.stash:
+            item.stash[_SCRIPTED].finish(error)
+        raise
+    if _SCRIPTED in item.stash and (failure := item.stash[_SCRIPTED].finish(None)) is not None:
+        pytest.fail(failure, pytrace=False)
+    return result
+
+
 # --- Output ----------------------------------------------------------------------------------------------
 
 
@@ -276,10 +334,16 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
     )
     lines = [f"splitbrain: {system} in world {world}, seed {seed}, results in {Path(store_path).resolve()}"]
     places = resolve.list_user_specified_hosts(config.option)
-    if places is not None:
+    if (compose := get_option_value(config.option, "compose")) is not None:
+        lines.append(f"splitbrain: each run starts {compose}; its nodes are {', '.join(places or ())}")
+        if get_option_value(config.option, "setting") and resolve.read_system_file(config.option) is None:
+            lines.append(
+                "splitbrain: --setting affects only the clients, the promises and Compose's variables"
+            )
+    elif places is not None:
         named = zip(resolve.list_node_names(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
-    if resolve.is_using_running_cluster(config.option):
+    if compose is None and resolve.is_using_running_cluster(config.option):
         setting = (
             ", and --setting affects only its clients" if get_option_value(config.option, "setting") else ""
         )

@@ -24,6 +24,7 @@ from typing import Any
 from splitbrain._compat.renamed import accept_old_names, get_renamed_methods
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import System
+from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS
@@ -77,7 +78,17 @@ def iter_known_results(names: Sequence[str]) -> Iterator[tuple[str, KnownResult]
 
 
 def create_system(name: str) -> System:
-    """Return a new instance of the named system's adapter. Raises UnknownName."""
+    """Return a new instance of the named system's adapter, or of a system file's. Raises UnknownName."""
+    if is_system_file(name):
+        from splitbrain.harness.systems.described.file import InvalidSystemFile
+        from splitbrain.harness.systems.described.system import create_system_from_file
+
+        try:
+            return create_system_from_file(name)
+        except InvalidSystemFile as error:
+            raise UnknownName(str(error)) from error
+    if name.endswith((".yml", ".yaml")):
+        raise UnknownName(f"--system={name}: this looks like a Compose file; use --compose={name}")
     made: System = instantiate_class_by_name("system", name, SYSTEMS, System)
     return made
 

@@ -289,6 +289,16 @@ class Nemesis(Protocol):
         ...
 
 
+@runtime_checkable
+class InteractiveNemesis(Protocol):
+    """A nemesis that is controlled from outside the run, as that of a scripted test."""
+
+    def attach(self, environment: Environment, end_main_phase: Callable[[], None]) -> None:
+        """Take the run's environment, and a function that ends its main phase. The system is ready by
+        then."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class FaultChartStyle:
     """How charts draw one kind of fault: a shaded band from a `start` event to the next `stop` event."""
@@ -416,6 +426,11 @@ class Test:
         return self.options.nodes
 
     @property
+    def has_load(self) -> bool:
+        """Whether clients perform a workload. A scripted test may have only its own requests."""
+        return not getattr(self.workload, "is_idle", False)
+
+    @property
     def final_thread_count(self) -> int:
         """The number of threads for the final operations: at least one per node."""
         return max(self.concurrency, len(self.nodes))
@@ -425,7 +440,12 @@ class Test:
 
         On an adopted cluster, the client keeps its keys under a prefix that is unique to the run.
         """
-        client = await self.system.open_key_value_client(cluster, self.options, node)
+        if self.options.client:
+            from splitbrain.harness.systems import client_program  # imported late: few runs need it
+
+            client = await client_program.open_client(self.options.client, cluster, node)
+        else:
+            client = await self.system.open_key_value_client(cluster, self.options, node)
         self.require_methods(client, *methods)
         return (
             Below(f"splitbrain/{cluster.run_name}/", client)
@@ -439,6 +459,12 @@ class Test:
         client_type = type(client)
         for name in methods:
             method = getattr(client, name, None)
+            if method is None and self.options.client:
+                raise SetupError(
+                    f"the workload {self.workload.name} needs `{name}`, which the client's first "
+                    "line does not "
+                    "list under `functions`"
+                )
             if method is None:
                 raise SetupError(
                     f"the clients of {self.system.name} ({client_type.__name__}) have no `{name}`, which "

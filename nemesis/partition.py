@@ -141,6 +141,8 @@ async def _draw_grudge(
             return grudges.majorities_ring(ring, random), note
         case "bridge":
             return grudges.bridge(random.sample(ring, len(ring))), note
+        case _ if target in nodes:
+            sides = grudges.split_one(nodes, target)
         case _:
             raise ValueError(f"no such target: {target!r}; there are {', '.join(TARGETS)}")
     if target in ("one-way", "datacenter-one-way"):

@@ -111,7 +111,9 @@ def build_package_with_fallback_schedules(
     seconds = 2.25 * max(
         SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.fault_seconds)
     )  # a lead-in and two turns
-    spare = FaultTiming(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
+    spare = FaultTiming(
+        seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone, nodes=timing.nodes
+    )
     if timing.duration:
         seconds = 2.25 * max(SPARE_TURN_SECONDS, compute_min_seconds_per_fault(timing.duration))
         spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)

@@ -77,6 +77,8 @@ class FaultTiming:
     """Whether this is the run's only kind of fault."""
     turn: tuple[int, int] = (0, 1)
     """(number, kinds): this kind has every `kinds`-th turn, beginning with turn `number`."""
+    nodes: tuple[str, ...] = ()
+    """The names of the cluster's nodes, which `targets` may have too."""
 
 
 class UnknownTarget(Exception):
@@ -190,6 +192,8 @@ def schedule_faults(
     faults last at least `always_seconds` if there is time. Raises UnknownTarget if `timing.targets` names a
     target that is not in `targets`.
     """
+    if "one" in targets:  # a node's own name is a target too
+        targets = [*targets, *(name for name in timing.targets if name in timing.nodes)]
     targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)

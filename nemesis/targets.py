@@ -1,8 +1,8 @@
 """Resolves a target to nodes, at the time of the fault.
 
 The targets are `one`, `minority`, `majority`, `leader`, `next-leader`, `all` and `datacenter`. They name no
-node, so a test fits any cluster. Only a scenario names nodes, with the `{"nodes": [...]}` of a recorded
-fault.
+node, so a test fits any cluster. A user may also name one node, and a scenario names nodes with the
+`{"nodes": [...]}` of a recorded fault.
 
 `leader` waits briefly for a leader, and `next-leader` first waits briefly for the present one to step down.
 If there is no leader, or the target's nodes are dead, another node is hit, and the history records that.
@@ -207,6 +207,8 @@ async def choose_nodes(
         chosen = choose_datacenter_nodes(environment)
     elif target == "all":
         chosen = list(cluster.nodes)
+    elif target in cluster.nodes:
+        chosen = [target]
     else:
         raise ValueError(f"no such target: {target!r}; there are {', '.join(PROCESS_TARGETS)}, {DATACENTER}")
     running = [node for node in cluster.nodes if cluster.is_process_running(node)]

@@ -5,6 +5,7 @@
 - A client implements `KV` or another client protocol, and raises `Refused` or `Indeterminate`.
 - A workload subclasses `Workload`, and draws each `Operation` from a `generator`.
 - A `Checker` reads a `History` and returns a `Verdict`.
+- A scripted pytest test gets a `ScriptedCluster`.
 
 The checkers' modules (such as `splitbrain.checkers.set_full`) and the Hypothesis strategies
 (`splitbrain.harness.simulation.strategies`) are public, too. Everything else may change between releases.
@@ -73,6 +74,7 @@ __all__ = (
     "Renamable",
     "Replicated",
     "Revisioned",
+    "ScriptedCluster",
     "SearchSpace",
     "Semaphores",
     "Setting",
@@ -100,6 +102,7 @@ if TYPE_CHECKING:
     from splitbrain.harness import generator
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, Versioned, VersionedValue
+    from splitbrain.harness.scripted.cluster import ScriptedCluster
     from splitbrain.harness.systems import (
         Exemption,
         Maintainable,
@@ -173,6 +176,7 @@ else:
             "System",
             "await_nodes",
         ),
+        "harness.scripted.cluster": ("ScriptedCluster",),
         "harness.systems.http": ("HttpClient",),
         "harness.systems.proconsul": ("Proconsul",),
         "harness.systems.publishing": ("Publishing",),

@@ -17,6 +17,7 @@ LAYERS = {
         plugin.py
         suite
         cli
+        scripted
         hunt
         night
         execution
@@ -27,9 +28,9 @@ LAYERS = {
         report /nemesis /workloads
         /checkers registry.py store test.py
         faults systems
-        generator worlds
+        generator text_files.py worlds
         __init__.py history
-        errors.py kernels limits.py terminal.py verdict.py workers /impl
+        durations.py errors.py kernels limits.py terminal.py verdict.py workers /impl
     """,
     "harness/worlds/": """
         docker netns ssh
@@ -38,7 +39,8 @@ LAYERS = {
         conformance disk memory.py sim
         __init__.py clocks links
         fast_loop.py file_calls.py seccomp.py
-        attempts.py catalogue.py instants.py linux.py node_logs.py resources.py shapes.py skew.py
+        attempts.py catalogue.py endpoints.py guarded.py instants.py
+        linux.py node_logs.py resources.py shapes.py skew.py
     """,
     "impl/": """
         bugs

@@ -1,5 +1,7 @@
 """The `splitbrain` command.
 
+    splitbrain init compose|command|client|pytest [DIRECTORY]
+    splitbrain doctor
     splitbrain test [--nemesis=partition] [--system=...] [any option of pytest's]
     splitbrain night [--budget=TIME] [--resume] [--list] [PLAN] [any option of a run]
     splitbrain hunt [--budget=TIME] [--trials=N] [--resume] [any option of a run]
@@ -17,6 +19,7 @@
     splitbrain compare [--store=STORE] A B
     splitbrain clean [--keep=N] [STORE]
     splitbrain clean --machines
+    splitbrain completion bash|zsh|tcsh
     splitbrain --version
 
 Exit codes: 0 valid or allowed, 1 invalid, 2 unknown, 3 no liveness, 4 an agent crashed on its own, 5 set-up
@@ -31,10 +34,10 @@ import signal
 import sys
 import traceback
 from collections.abc import Sequence
-from difflib import get_close_matches
 from typing import NoReturn
 
 from splitbrain import __version__
+from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
 from splitbrain.harness.cli._output import INTERNAL_ERROR as OWN_BUG
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
@@ -47,15 +50,23 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return the exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
-        return _run_test_command(words[1:])
+        from splitbrain.harness.cli.pytest_session import run_test_command
+
+        return run_test_command(words[1:])
+    options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
+    with machine_output.collect_document(getattr(options, "json", False)) as options.document:
+        options.document["exit_code"] = code = _run_command(words[0], options)
+    return code
+
+
+def _run_command(name: str, options: argparse.Namespace) -> int:
     from splitbrain.harness.options import apply_limit_option
 
-    options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
     try:
         with apply_limit_option(options):
             code: int = options.run(options)
     except InvalidSetting as error:
-        print_error(make_printable(f"splitbrain {words[0]}: {error}"))
+        print_error(make_printable(f"splitbrain {name}: {error}"))
         return USAGE_ERROR
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
@@ -86,7 +97,10 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
         check.add_check_command(commands)
         return parser
     from splitbrain.harness import options as run_options
-    from splitbrain.harness.cli import clean, hosts, hunt, index, night, simulation, survey
+    from splitbrain.harness.cli import clean, doctor, hosts, hunt, index, night, simulation, starters, survey
+
+    starters.add_init_command(commands)
+    doctor.add_doctor_command(commands)
 
     test = commands.add_parser(
         "test",
@@ -95,6 +109,7 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
         "and write a report into the store. In a clone of the repository, `pytest harness/` does the same.",
         epilog="This command also accepts every pytest option, and returns pytest's exit codes.",
     )
+    machine_output.add_json_option(test)
     run_options.add_options(test.add_argument)
 
     night.add_night_command(commands)
@@ -124,30 +139,8 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
     hosts.add_hosts_command(commands)
 
     clean.add_clean_command(commands)
+    starters.add_completion_command(commands, parser)
     return parser
-
-
-# --- splitbrain test -----------------------------------------------------------------------------------
-
-
-def _run_test_command(words: Sequence[str]) -> int:
-    """Implement `splitbrain test`: run pytest with the arguments `words`, and return its exit code.
-
-    If an option is misspelled, suggest a correction.
-    """
-    import pytest
-
-    from splitbrain.harness import options as run_options
-    from splitbrain.harness.options import rerun
-
-    code = pytest.main([*rerun.build_isolated_pytest_arguments(), *words])
-    if code == pytest.ExitCode.USAGE_ERROR:
-        for word in words:
-            name = word.partition("=")[0]
-            near = get_close_matches(name, [f"--{one}" for one in run_options.list_option_names()], 1, 0.8)
-            if name.startswith("--") and near and near != [name]:
-                print_error(f"splitbrain test: {name}: did you mean {near[0]}?")
-    return int(code)
 
 
 # --- splitbrain bugs -----------------------------------------------------------------------------------

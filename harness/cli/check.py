@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
+from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
@@ -65,6 +66,7 @@ def add_check_command(commands: Any) -> None:
         metavar="RUN|STORE|FILE",
         help="a run's directory or report.html, a store, or a history file",
     )
+    machine_output.add_json_option(check)
     arguments.add_arguments(check)
     add_trust_option(
         check,
@@ -163,6 +165,8 @@ def _run_check(options: argparse.Namespace) -> int:
                 )
                 continue
             outcomes.append(results.outcome)
+            if options.json:
+                machine_output.add_results(options.document, history, results)
             headline, *details = _format_summary_lines(results)
             _print_line(f"{history}: {results.outcome}: {headline}")
             for line in details:

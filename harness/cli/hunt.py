@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.cli import night
+from splitbrain.harness.cli import machine_output, night
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.options import WrongOption, add_options, get_option_value, list_non_default_arguments
@@ -43,6 +43,7 @@ def add_hunt_command(commands: Any) -> None:
     hunt.add_argument(
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
     )
+    machine_output.add_json_option(hunt)
     add_options(hunt.add_argument, "hunt")
     add_trust_option(
         hunt,
@@ -75,7 +76,10 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         return _print_error(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
     with closing(writer):
-        return _run_hunt_and_print_summary(writer, space, root, machines)
+        code = _run_hunt_and_print_summary(writer, space, root, machines)
+    if options.json:
+        machine_output.add_night(options.document, writer.record, root)
+    return code
 
 
 def _list_common_trial_arguments(options: argparse.Namespace) -> list[str]:

@@ -18,6 +18,7 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.options import Options, WrongOption, add_options, get_option_value
@@ -55,6 +56,7 @@ def add_night_command(commands: Any) -> None:
     night.add_argument(
         "--list", action="store_true", help="list the planned runs in order, without running them"
     )
+    machine_output.add_json_option(night)
     add_options(night.add_argument, "night")
     add_trust_option(
         night,
@@ -130,6 +132,10 @@ def _run_night_command(options: argparse.Namespace) -> int:
         return _run_night_and_print_outcomes(scheduler, writer, root, run_hunts)
     finally:
         writer.close()
+        for one in (
+            [*map(record.read, record.list_hunts(writer.folder)), writer.record] if options.json else ()
+        ):
+            machine_output.add_night(options.document, one, root)
 
 
 def interrupt_on_sigterm(signal_number: int, frame: FrameType | None) -> None:

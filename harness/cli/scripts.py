@@ -18,7 +18,8 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import index, registry, store
+from splitbrain.checkers.script import SCRIPT
+from splitbrain.harness import index, store
 from splitbrain.harness.cli._output import print_error, print_line
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
 from splitbrain.harness.history import History
@@ -48,6 +49,7 @@ from splitbrain.harness.simulation.search import (
     run_search,
 )
 from splitbrain.harness.store import night, paths
+from splitbrain.harness.store.spec import PLACEMENT_FIELDS
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.trust import search_path
 
@@ -83,7 +85,7 @@ def _parse_budget(options: argparse.Namespace, default: float) -> float:
 
 
 def _require_dependencies(script: Scenario) -> None:
-    world = registry.create_world(script.world)
+    world = script.create_world(script.world)
     if (missing := find_missing_run_dependency(build_script_test(script), world)) is not None:
         raise WrongOption(missing)
 
@@ -168,16 +170,21 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
     symptoms = script_extraction.list_symptoms(results)
     if not symptoms:
         raise WrongOption(f"{directory}: the run is {results.outcome}, so there is nothing to shrink")
-    if record.hosts or record.containers or record.image:
+    if record.hosts or record.containers:
         raise WrongOption(
-            f"{directory}: a script cannot name hosts, containers or an image; repeat the run in netns"
+            f"{directory}: each trial needs new nodes, not hosts or containers that exist; repeat the run in "
+            "netns, or with --compose"
         )
+    if record.nemesis == SCRIPT:
+        raise WrongOption(f"{directory}: the run is a scripted test; shorten the test itself")
     symptom = _choose_symptom(options.symptom, symptoms, directory)
     base = Scenario(
         **record.get_base_fields() | {"moment": ""},
         world=record.world,
         workload=record.workload,
         nodes=len(record.nodes),
+        names=record.nodes if record.compose else [],
+        placement={name: value for name in PLACEMENT_FIELDS if (value := getattr(record, name)) is not None},
         rate=record.rate,
         time_limit=record.time_limit,
         entropy=record.seed,
@@ -260,6 +267,8 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
     """Repeat a script until its failure returns or the time is up, and return the exit code."""
     if world == SIMULATED_WORLD:
         raise WrongOption(f"--world={world}: a fault script is for real processes")
+    if script.placement and world != script.world:
+        raise WrongOption(f"--world={world}: the script's nodes are containers of the {script.world} world")
     script, budget = msgspec.structs.replace(script, world=world), _parse_budget(options, REPLAY_SECONDS)
     _require_dependencies(script)
     command = _build_follow_up_command("replay", options, options.scenario.resolve(), f"--world={world}")

@@ -12,6 +12,7 @@ from typing import TextIO
 import msgspec
 
 from splitbrain._compat.renamed import accept_old_names
+from splitbrain.checkers.script import SCRIPT
 from splitbrain.harness import index, store
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
@@ -39,6 +40,7 @@ from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder, ProgressDisplay
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
+from splitbrain.harness.systems import client_program
 from splitbrain.harness.test import Test, get_online_checkers
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, World
 
@@ -59,6 +61,8 @@ def find_missing_run_dependency(test: Test, world: World) -> str | None:
     missing = world.find_setup_problem()
     if missing is None and not world.foreign:  # on a remote node, a missing program shows at its start
         missing = test.system.find_setup_problem(test.options)
+    if missing is None and test.options.client:
+        missing = client_program.find_program_problem(tuple(test.options.client))
     return missing
 
 
@@ -121,7 +125,8 @@ def execute_run(
                 )
             results = write_results_and_report(directory, results)
         # Other worlds need more than a scenario has: hosts, an image.
-        if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
+        has_anomaly = results.outcome in ("invalid", "allowed") and record.nemesis != SCRIPT
+        if record.world == "sim" or (record.world == "netns" and has_anomaly):
             try:
                 _write_scenario(record, test, world, directory, history, phases, results)
             except OSError:

@@ -47,8 +47,14 @@ CHECK_OFFSETS = "check-offsets"
 """The function that reads clocks which have been off."""
 AWAIT_MOMENT = "await-moment"
 """The function that watches the nodes' logs for the line that a fault waits for."""
-OBSERVATIONS = frozenset({CHECK_OFFSETS, AWAIT_MOMENT, COMPARE})
-"""Functions of the nemesis that change nothing."""
+COLLECT_ASSERTIONS = "collect-assertions"
+"""The function that reads the assertions which the nodes have made."""
+SCRIPT_CALL = "script-call"
+"""The function of a scripted test's own request to a node."""
+SCRIPT_END = "script-end"
+"""The function that records whether a scripted test's own assertions held."""
+OBSERVATIONS = frozenset({CHECK_OFFSETS, AWAIT_MOMENT, COMPARE, COLLECT_ASSERTIONS, SCRIPT_CALL, SCRIPT_END})
+"""Functions of the nemesis that are no faults."""
 
 FAULTS = frozenset(
     f for kind in KINDS.values() for f in (kind.start_operation_name, kind.stop_operation_name)

@@ -66,7 +66,7 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
     record = msgspec.structs.replace(
         scenario.build_test_record(scenario.world), started=store.format_current_time(), command=list(command)
     )
-    test, world = build_script_test(scenario), registry.create_world(scenario.world)
+    test, world = build_script_test(scenario), scenario.create_world(scenario.world)
     directories: list[Path] = []
 
     def abort_on_normal_speed_rerun(directory: Path) -> None:

@@ -103,10 +103,21 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             tests[count] = _build_test(options, promised[0])
     if is_local and (missing := find_missing_run_dependency(test, world)) is not None:
         raise PlanError(missing)
-    settings, left_out = _select_settings_to_vary(test, declared, can_ask=is_local and not world.foreign)
+    # A system file's settings are variables of its Compose file, which starts anew for each trial.
+    is_set_up = test.options.adopted and not (
+        get_option_value(largest, "compose") and resolve.read_system_file(largest)
+    )
+    settings, left_out = _select_settings_to_vary(
+        test, declared, can_ask=is_local and not world.foreign, is_set_up=is_set_up
+    )
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
-    if is_local and world.name == REAL_WORLD and get_option_value(given, "speed") is None:
+    if (
+        is_local
+        and world.name == REAL_WORLD
+        and get_option_value(given, "speed") is None
+        and not test.options.client
+    ):
         highest_speed = speed.compute_max_speed_factor(system.get_fault_duration_seconds(test.options))
     if highest_speed > 1 and (why := speed.explain_unsupported_speedup(world)) is not None:
         highest_speed, left_out["speed"] = 1, why
@@ -119,7 +130,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         settings=settings,
         operations=system.operations if isinstance(system, Operated) else (),
         moments=declared.moments,
-        events={} if test.options.adopted else declared.events,
+        events={} if is_set_up else declared.events,
         fault_seconds=system.get_fault_duration_seconds(test.options),
         can_stall_disks=DISK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         can_hold_messages=NETWORK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
@@ -219,7 +230,7 @@ def _find_promises_by_workload(options: Options, names: Sequence[str], *, is_nam
 
 
 def _select_settings_to_vary(
-    test: Test, declared: SearchSpace, *, can_ask: bool
+    test: Test, declared: SearchSpace, *, can_ask: bool, is_set_up: bool
 ) -> tuple[dict[str, Sequence[str]], dict[str, str]]:
     """Decide which of the system's declared settings a hunt can vary.
 
@@ -233,7 +244,7 @@ def _select_settings_to_vary(
         names, values = [setting.name, *setting.aliases], [str(one) for one in setting.values]
         if taken.intersection(names):
             continue
-        if test.options.adopted:
+        if is_set_up:
             left_out[setting.name] = "the nodes run a system that is set up already"
         elif not setting.optional:
             drawn[setting.name] = values

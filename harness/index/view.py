@@ -19,6 +19,7 @@ from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedR
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import TEST, NightRecord
+from splitbrain.harness.systems.described import is_system_file
 
 SCENARIO = "scenario.json"
 """The name of the scenario file in the directory of a simulated run."""
@@ -134,7 +135,7 @@ def _may_need_trust_flag(folder: Path) -> bool:
         test = store.read_test_record(folder)
     except (StoreError, FileNotFoundError):
         return False
-    return bool(test.agent or test.upgrade_to or test.extra)
+    return bool(test.agent or test.upgrade_to or test.extra or test.client or is_system_file(test.system))
 
 
 def shorten_path(path: Path) -> str:

@@ -32,20 +32,19 @@ from __future__ import annotations
 
 import itertools
 import math
-import re
 import shlex
-import tomllib
-import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import limits, registry
+from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.options import (
     NIGHTLY,
     REAL_WORLD,
     SIMULATED_WORLD,
+    TABLE,
     Options,
     WrongOption,
     get_option_value,
@@ -55,10 +54,10 @@ from splitbrain.harness.options import (
     resolve,
     validate,
 )
-from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
 from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 BUILT_IN = f"""\
 budget = "1h"
@@ -81,11 +80,7 @@ HUNT_BUDGET = "10min"
 _KEYS = ("system", "world", "workload", "nemesis")
 """The options that are fields of an entry. Together with its other options, they identify it across
 nights."""
-_UNITS = {"": 1.0, "s": 1.0, "min": 60.0, "m": 60.0, "h": 3600.0}
-_DURATION = re.compile(r"(?:[\d.]+(?![\d.])\s*(?:(?:h|min|m|s)\s*)?)+")
-"""Each text matches in one way only. Otherwise a long number takes exponential time to refuse."""
-_YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
-_DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
+_TOML_EXAMPLE = 'write budget = "8h", and a [[runs]] table for each group of runs (docs/how-to/nightly.md)'
 _MESSAGE_LENGTH_MAX = 1000
 
 
@@ -132,10 +127,10 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     name = "the built-in plan" if path is None else str(path)
     try:
         text = BUILT_IN if path is None else read_text(path, limits.PLAN_SIZE)
-        content = _parse_toml(text, name)
+        content = parse_toml(text, name, f"plans are TOML: {_TOML_EXAMPLE}")
     except OSError as error:
         raise PlanError(f"{name}: {error.strerror}") from error
-    except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
+    except (InvalidToml, UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise PlanError(str(error)) from error
     try:
         budget = parse_duration(content.pop("budget", "1h"))
@@ -173,54 +168,6 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     )
 
 
-def _parse_toml(text: str, name: str) -> dict[str, Any]:
-    """Parse the TOML of the plan `name`. Raises PlanError, LimitExceeded."""
-    if _DEEP_KEY.search(text):  # tomllib takes quadratic time in the parts of a dotted key
-        raise limits.LimitExceeded(name, limits.NESTING)
-    try:
-        content = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        lines = (line.strip() for line in text.splitlines())
-        if _YAML.match(next((line for line in lines if line and not line.startswith("#")), "")):
-            raise PlanError(
-                f'{name}: this looks like YAML, but plans are TOML: write budget = "8h", and a [[runs]] '
-                "table for each group of runs (docs/how-to/nightly.md)"
-            ) from error
-        raise PlanError(f"{name}: {error}{_describe_non_ascii_character(text, error)}") from error
-    except RecursionError:
-        raise limits.LimitExceeded(name, limits.NESTING) from None
-    except ValueError:  # Python's own limit on the digits of an integer
-        raise limits.LimitExceeded(name, limits.NUMBER) from None
-    _check_toml_value_limits(content, name, depth=1)
-    return content
-
-
-def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> str:
-    """Return a hint for the user if a TOML syntax error points at a non-ASCII character, and otherwise "".
-
-    The hint says to retype the character. A typical cause is a no-break space pasted from a web page.
-    """
-    place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))
-    if place is None:
-        return ""
-    character = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1]
-    return "" if character.isascii() else f": retype the {unicodedata.name(character, 'character').lower()}"
-
-
-def _check_toml_value_limits(item: object, name: str, depth: int) -> None:
-    """Raise LimitExceeded if the TOML value `item` is nested too deeply or contains too long a number.
-
-    `name` identifies the plan in the message, and `depth` is the nesting depth of `item` itself.
-    """
-    if isinstance(item, dict | list):
-        if depth > limits.NESTING.default:
-            raise limits.LimitExceeded(name, limits.NESTING)
-        for inner in item.values() if isinstance(item, dict) else item:
-            _check_toml_value_limits(inner, name, depth + 1)
-    elif isinstance(item, int) and item and math.log10(abs(item)) > limits.NUMBER.default:
-        raise limits.LimitExceeded(name, limits.NUMBER)
-
-
 def _check_combination_limit(tables: list[dict[str, Any]], kind: str = "runs") -> None:
     """Raise LimitExceeded if a plan file's TOML tables would expand to too many runs or hunts.
 
@@ -236,14 +183,8 @@ def _check_combination_limit(tables: list[dict[str, Any]], kind: str = "runs") -
 
 def parse_duration(text: object) -> float:
     """Parse a time such as "8h", "1h30min", "45 min" or a plain number into seconds. Raises PlanError."""
-    if _DURATION.fullmatch(str(text)):
-        parts = re.findall(r"([\d.]+)\s*([a-z]*)\s*", str(text))
-        try:
-            seconds = sum(float(number) * _UNITS[unit] for number, unit in parts)
-        except ValueError:
-            seconds = 0.0
-        if 0 < seconds < math.inf:
-            return seconds
+    if (seconds := convert_to_seconds(text)) is not None:
+        return seconds
     raise PlanError(f'budget: must be a time like "8h" or "90min", not {text!r}')
 
 
@@ -338,6 +279,10 @@ def _expand_plan_option(key: str, item: Any) -> list[list[str]]:
     items = item if isinstance(item, list) else [item]
     if not items or any(isinstance(one, dict | list) for one in items):
         raise PlanError(f"{key}: must be a value or a non-empty list, not {item!r}")
+    if any(option.name == key and option.kind == "flag" for option in TABLE):
+        if not all(isinstance(one, bool) for one in items):
+            raise PlanError(f"{key}: must be true or false, not {item!r}")
+        return [[f"--{key}"] * one for one in items]
     words = [f"--{key}={one}" for one in items]
     return [words] if key == "setting" else [[word] for word in words]
 

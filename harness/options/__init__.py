@@ -22,6 +22,7 @@ from splitbrain.harness.limits import OPTION_HELP, override_limits
 from splitbrain.harness.options.numbers import (
     parse_count,
     parse_positive_number,
+    parse_seconds,
     parse_speed,
     validate_shell_command,
 )
@@ -138,6 +139,39 @@ TABLE: Sequence[Option] = (
         world="docker",
     ),
     Option(
+        "compose",
+        "start this Compose file's project for each run, test it, and remove it",
+        field="compose",
+        commands=_IN_ANY_WORLD,
+        metavar="FILE",
+        world="docker",
+    ),
+    Option(
+        "services",
+        "the Compose services that are nodes (comma-separated); the others run without faults (default: "
+        "all, if they have the same image)",
+        field="services",
+        commands=_IN_ANY_WORLD,
+        world="docker",
+    ),
+    Option(
+        "ports",
+        "the ports of --compose or --containers that differ from the system's usual ones: 2379:12379,...",
+        field="ports",
+        commands=_IN_ANY_WORLD,
+        metavar="USUAL:ACTUAL",
+        world="docker",
+    ),
+    Option(
+        "tls",
+        "connect to --compose or --containers with TLS, without verifying the servers; name a client "
+        "certificate and its key if they require one",
+        field="tls",
+        commands=_IN_ANY_WORLD,
+        metavar="on|CERTIFICATE,KEY",
+        world="docker",
+    ),
+    Option(
         "hosts",
         "the nodes of the ssh world: comma-separated ssh host names, or a file with an inventory or "
         "the output of `vagrant ssh-config`",
@@ -156,7 +190,8 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "system",
-        "the system under test: proconsul, etcd, redis, ..., memory, or module:Class (default: {default})",
+        "the system under test: proconsul, etcd, redis, ..., memory, FILE.toml, or module:Class "
+        "(default: {default})",
         field="system",
         default="proconsul",
     ),
@@ -182,7 +217,7 @@ TABLE: Sequence[Option] = (
         "seconds from one fault to the next (default: about 15, or longer if the system needs it; in the "
         "simulator, the seed draws it)",
         field="interval",
-        parse=parse_positive_number,
+        parse=parse_seconds,
         metavar="SECONDS",
     ),
     Option(
@@ -190,7 +225,7 @@ TABLE: Sequence[Option] = (
         "seconds that a fault lasts on average; each then starts at a random time of its interval, so "
         "different kinds overlap in part (default: long enough for a failover, if the interval allows)",
         field="fault_duration",
-        parse=parse_positive_number,
+        parse=parse_seconds,
         metavar="SECONDS",
     ),
     Option(
@@ -239,9 +274,9 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "time-limit",
-        "seconds of the main phase (default: the workload's)",
+        "seconds of the main phase, or a time such as 90s or 2min (default: the workload's)",
         field="time_limit",
-        parse=parse_positive_number,
+        parse=parse_seconds,
         metavar="SECONDS",
     ),
     Option(
@@ -285,6 +320,24 @@ TABLE: Sequence[Option] = (
         from_field=lambda words: shlex.join(words) if words else None,
     ),
     Option(
+        "client",
+        "send the operations through this program, which reads and writes JSON lines, instead of the "
+        "system's own client",
+        field="client",
+        commands=_IN_ANY_WORLD,
+        parse=validate_shell_command,
+        metavar="COMMAND",
+        to_field=lambda text: shlex.split(text) or None,
+        from_field=lambda words: shlex.join(words) if words else None,
+    ),
+    Option(
+        "assertions",
+        "check the assertions that the nodes make with an Antithesis SDK",
+        field="assertions",
+        commands=_IN_ANY_WORLD,
+        kind="flag",
+    ),
+    Option(
         "bug",
         "put a known bug into the system (`splitbrain bugs` lists them)",
         field="bug",
@@ -295,7 +348,7 @@ TABLE: Sequence[Option] = (
         "op-timeout",
         "seconds until an operation's outcome counts as unknown (default: 5)",
         field="operation_timeout",
-        parse=parse_positive_number,
+        parse=parse_seconds,
         metavar="SECONDS",
         default=5.0,
     ),

@@ -7,6 +7,8 @@ import shlex
 from argparse import ArgumentTypeError
 from contextlib import suppress
 
+from splitbrain.harness.durations import convert_to_seconds
+
 
 def parse_count(text: str) -> int:
     """Parse a whole number of at least 1."""
@@ -49,3 +51,12 @@ def validate_shell_command(text: str) -> str:
     except ValueError as error:
         raise ArgumentTypeError(f"must be a command, not {text!r}: {error}") from error
     return text
+
+
+def parse_seconds(text: str) -> float:
+    """Parse a number of seconds above 0, or a duration such as "90s" or "2min"."""
+    with suppress(ArgumentTypeError):
+        return parse_positive_number(text)
+    if (seconds := convert_to_seconds(text)) is None:
+        raise ArgumentTypeError(f"must be a number above 0, or a time like 90s or 2min, not {text!r}")
+    return seconds

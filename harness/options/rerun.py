@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 TYPED = "splitbrain_typed"
 """The attribute of pytest's options that holds the result of `reconstruct_pytest_command`."""
+GIVEN = "splitbrain_given"
+"""The attribute that holds the run options as words, before a world or a system file's options were added."""
 
 
 def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
@@ -34,12 +36,14 @@ def spec_to_arguments(spec: Spec) -> list[str]:
     """Return the command-line options that reproduce the run: `--workload`, `--nemesis`, and all non-default
     values."""
     from splitbrain.harness.assembly import find_workload
+    from splitbrain.harness.systems.described import is_system_file
 
     nodes, defaults = len(spec.nodes) // spec.datacenters, find_workload(spec.workload)
     # With --hosts or --containers, the default is one node for each of them.
     placed = any(getattr(spec, option.field) for option in TABLE if option.world and option.field)
+    placed |= is_system_file(spec.system)
     implied = {
-        "nodes": None if placed else get_default_node_count(spec.datacenters),
+        "nodes": nodes if spec.compose else None if placed else get_default_node_count(spec.datacenters),
         "servers": get_default_server_count(nodes),
         "rate": defaults.rate,
         "time_limit": defaults.time_limit,

@@ -6,6 +6,7 @@ pytest loads this module before it parses its command line, so heavy modules are
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +28,7 @@ from splitbrain.harness.options import (
 if TYPE_CHECKING:
     from splitbrain.harness.store import TestRecord
     from splitbrain.harness.store.spec import Spec
+    from splitbrain.harness.systems.described.file import Description
     from splitbrain.harness.worlds import World
 
 
@@ -36,6 +38,7 @@ def choose_world(options: Options) -> str | None:
     An option such as `--hosts` implies its world. Otherwise prefer real processes, and fall back to the
     simulator if this machine cannot run them. Return the reason for that fallback, or None.
     """
+    _apply_system_file(options)
     if get_option_value(options, "world") is not None:
         return None
     missing = None
@@ -53,6 +56,40 @@ def choose_world(options: Options) -> str | None:
         chosen = REAL_WORLD if missing is None else SIMULATED_WORLD
     options.splitbrain_world = chosen
     return missing
+
+
+def _apply_system_file(options: Options) -> None:
+    """Set the options that a system file implies, such as `--compose`, unless the user has given them."""
+    if (description := read_system_file(options)) is None:
+        return
+    has_own_nodes = any(
+        get_option_value(options, name) for name in ("compose", "containers", "image", "hosts")
+    )
+    for option in TABLE:
+        is_replaced = has_own_nodes and option.name in ("compose", "image")
+        is_replaced |= option.name == "services" and get_option_value(options, "containers") is not None
+        if (
+            option.name in description.options
+            and not is_replaced
+            and not get_option_value(options, option.name)
+        ):
+            setattr(options, option.destination, description.options[option.name])
+
+
+def read_system_file(options: Options) -> Description | None:
+    """Return the contents of the file that `--system` names, or None if it names an adapter.
+
+    An invalid file gives None too. `validate.validate_options` reports it.
+    """
+    from splitbrain.harness.systems.described import is_system_file
+
+    if not is_system_file(name := get_option_value(options, "system")):
+        return None
+    from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+
+    with suppress(InvalidSystemFile):
+        return read_description(name)
+    return None
 
 
 @cache
@@ -97,14 +134,23 @@ def list_node_names(options: Options) -> list[str]:
     """Return the names of the run's nodes, ordered by datacenter.
 
     Without `--nodes`, there is one node for each host or container that the options list. Raises SetupError
-    if those cannot be divided evenly among the datacenters.
+    if those cannot be divided evenly among the datacenters. Compose's services keep their names.
     """
     from splitbrain.harness.store.spec import generate_node_names
     from splitbrain.harness.worlds import SetupError
 
     there, datacenters = list_user_specified_hosts(options), get_option_value(options, "datacenters")
-    if (number := get_option_value(options, "nodes")) is not None:
+    number = get_option_value(options, "nodes")
+    if there is not None and get_option_value(options, "compose") is not None:
+        if (number or len(there) // datacenters) * datacenters != len(there):
+            raise SetupError(
+                f"--compose has the {len(there)} nodes {', '.join(there)}; choose them with --services"
+            )
+        return list(there)
+    if number is not None:
         return generate_node_names(number * datacenters, datacenters)
+    if there is None and (description := read_system_file(options)) is not None:
+        return generate_node_names(description.nodes * datacenters, datacenters)
     if there is None:
         return generate_node_names(get_default_node_count(datacenters) * datacenters, datacenters)
     if len(there) % datacenters:

@@ -32,6 +32,9 @@ def validate_options(options: Options) -> None:
     _check_fault_options(options)
     try:
         _check_world_options(options)
+        _check_ports(options)
+        _check_client(options)
+        _check_system_file(options)
         nodes = len(resolve.list_node_names(options)) // get_option_value(options, "datacenters")
         _check_datacenters(options)
         _check_speed(options)
@@ -139,6 +142,73 @@ def _check_settings(options: Options) -> None:
             raise WrongOption(f"--upgrade-to={change}: {why}")
 
 
+def _check_ports(options: Options) -> None:
+    """Raise WrongOption if the adapter would ignore `--ports` or `--tls`."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.worlds.endpoints import parse_endpoints
+
+    name, ports = get_option_value(options, "system"), get_option_value(options, "ports")
+    if name not in registry.SYSTEMS or not (ports or get_option_value(options, "tls")):
+        return
+    if get_option_value(options, "client") is not None:
+        return
+    if not (usual := getattr(registry.create_system(name), "ports", ())):
+        raise WrongOption(
+            f"--{'ports' if ports else 'tls'}: the adapter of {name} cannot change how it connects"
+        )
+    for port in parse_endpoints(ports, None).ports.keys() - set(usual):
+        raise WrongOption(
+            f"--ports={ports}: {name} does not use port {port}, but {', '.join(map(str, usual))}"
+        )
+
+
+def _check_client(options: Options) -> None:
+    """Raise WrongOption if `--client` or `--assertions` cannot work in the world."""
+    world = get_option_value(options, "world")
+    for name in ("client", "assertions"):
+        if get_option_value(options, name) and world in (SIMULATED_WORLD, IN_MEMORY):
+            raise WrongOption(f"--{name}: it needs real processes, and the {world} world has none")
+    if get_option_value(options, "client") and get_option_value(options, "speed") not in (None, 1):
+        raise WrongOption("--speed: the program of --client cannot be sped up; leave one out")
+    if get_option_value(options, "assertions") and get_option_value(options, "containers"):
+        raise WrongOption("--assertions: a container that already runs cannot get a variable; use --compose")
+
+
+def _check_system_file(options: Options) -> None:
+    """Raise WrongOption if a system file does not fit the workloads, the world or its Compose file."""
+    from splitbrain import workloads
+    from splitbrain.harness.store.spec import BaseSpec
+    from splitbrain.harness.systems.described.system import DescribedSystem
+
+    if (description := resolve.read_system_file(options)) is None:
+        return
+    file, known = description.file, workloads.get_workload_class_paths()
+    for name in description.promises.keys() - known.keys():
+        raise WrongOption(f"{file}: promises: no workload {name!r}; there are {', '.join(known)}")
+    if (world := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
+        raise WrongOption(
+            f"{file} needs real processes, and the {world} world has none; see `splitbrain doctor`"
+        )
+    fields = resolve.build_spec_fields(options)
+    spec = BaseSpec(**{name: fields[name] for name in BaseSpec.__struct_fields__ if name in fields})
+    adopted = resolve.is_using_running_cluster(options)
+    if why := DescribedSystem(description).find_description_error(
+        spec.build_system_options(fields["nodes"], adopted=adopted)
+    ):
+        raise WrongOption(why)
+    if (compose := get_option_value(options, "compose")) is not None:
+        from splitbrain.harness.worlds.docker.compose_file import read_project
+
+        project = read_project(compose, {})
+        if description.via not in (None, *project.services):
+            raise WrongOption(f"{file}: http.via: {compose} has only {', '.join(project.services)}")
+        for name in description.settings:
+            if read_project(compose, {name: "1"}).model == read_project(compose, {name: "2"}).model:
+                raise WrongOption(
+                    f"{file}: settings.{name}: it would have no effect; use ${{{name}}} in {compose}"
+                )
+
+
 def _check_bug_option(options: Options) -> None:
     """Raise WrongOption if `--bug` names a bug that cannot be injected into the selected system."""
     from splitbrain.harness import registry
@@ -188,6 +258,7 @@ def _check_world_options(options: Options) -> None:
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import ConfigurableWorld
 
+    registry.create_system(get_option_value(options, "system"))
     chosen = resolve.build_world(options)
     taken = chosen.options if isinstance(chosen, ConfigurableWorld) else {}
     for option in TABLE:
@@ -203,7 +274,6 @@ def _check_world_options(options: Options) -> None:
     ):
         raise WrongOption(f"--nodes={wanted}: there are only {len(there)}: {', '.join(there)}")
     name, system = get_option_value(options, "world"), get_option_value(options, "system")
-    registry.create_system(system)
     if name != system and IN_MEMORY in (name, system) and ":" not in name + system:
         raise WrongOption(
             f"--system={system} cannot run in --world={name}: the memory world and the memory system work "

@@ -29,6 +29,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.checkers.script import SCRIPT
 from splitbrain.harness.report import embedded_run, formatting, pages
 from splitbrain.harness.report.run_files import StoredRun, load, read_source_and_config_files
 
@@ -105,7 +106,7 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
     data: dict[str, Any] = {"seconds": seconds}
     shown: dict[str, Any] = {
         "seconds": seconds, "marks": [], "functions": [], "latencies": [], "operations": 0, "ended": {},
-        "pictures": [], "answered_by": {}, "clocks": {},
+        "pictures": [], "steps": [], "answered_by": {}, "clocks": {},
         "has": dict.fromkeys(("faults", "operations", "membership"), False), "events": 0,
     }  # fmt: skip
     if history is not None:
@@ -159,7 +160,7 @@ def _build_history_content(run: StoredRun, data: dict[str, Any]) -> dict[str, An
     Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for
     the HTML template.
     """
-    from splitbrain.harness.report import charts, series, shades
+    from splitbrain.harness.report import charts, script_steps, series, shades
 
     assert run.history is not None
     history, nodes = run.history, run.nodes
@@ -197,6 +198,9 @@ def _build_history_content(run: StoredRun, data: dict[str, Any]) -> dict[str, An
     used = {operations.fs[code] for code in set(operations.f.tolist())}
     return {
         "marks": [mark for number, mark in enumerate(marks) if any(fault.mark == number for fault in faults)],
+        "steps": script_steps.list_script_steps(history, nodes)
+        if run.test and run.test.nemesis == SCRIPT
+        else [],
         "lasted": shades.label_faults(faults, marks),
         "functions": [(code, f) for code, f in enumerate(operations.fs) if f in used],
         "latencies": latencies,

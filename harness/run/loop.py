@@ -71,6 +71,7 @@ from splitbrain.harness.worlds import (
     World,
     WorldError,
     WorldWithLazyFaultSetup,
+    WorldWithSystemOptions,
 )
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 
@@ -186,7 +187,8 @@ class _TestRunner:
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
+        if self.test.has_load:
+            self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
         problems = (*self.problems, *list_speed_problems(self._reached_speed))
         return RunLoopResult(recorder.counts, problems, recorder.now() / 1e9)
 
@@ -198,6 +200,8 @@ class _TestRunner:
                 self.world.needed = self.test.nemesis.capabilities
             if isinstance(self.world, PackageInstallingWorld):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
+            if isinstance(self.world, WorldWithSystemOptions):
+                self.world.system_options = self.test.options
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             accept_old_names(cluster, Cluster)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))

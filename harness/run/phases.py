@@ -6,9 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
-from splitbrain.harness.run import final_phase, replicas
+from splitbrain.harness.run import assertions, final_phase, replicas
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.injection import FaultInjector
@@ -18,7 +19,7 @@ from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
-from splitbrain.harness.test import Environment, Script, Test
+from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,
 )
@@ -74,6 +75,8 @@ class PhaseRunner:
             lookups=LeaderLookupRecorder(recorder.now),
         )
         self.injector = FaultInjector(test.nemesis, environment, recorder.now, problems.add_harness_bug)
+        if isinstance(test.nemesis.nemesis, InteractiveNemesis):
+            test.nemesis.nemesis.attach(environment, self.stop)
 
     async def run(self, on_start: Callable[[], None] = lambda: None) -> None:
         """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory.
@@ -116,6 +119,8 @@ class PhaseRunner:
             clients = await self._run_main_phase()
         finally:
             await self._heal_all_faults()
+        if not test.has_load:
+            clients = None
         for attempt in range(REDRAWS):
             for kind in self.injector.list_ineffective_fault_kinds():
                 if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
@@ -128,10 +133,12 @@ class PhaseRunner:
             await self._run_recovery_phase(clients)
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
-        if not problems.is_fatal() and (script is None or script.final):
+        if test.has_load and not problems.is_fatal() and (script is None or script.final):
             await final_phase.run_final_phase(test, self.cluster, self.driver)
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
+        if test.options.assertions:
+            await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
 
     async def _run_main_phase(self) -> Generator | None:
         """Run the clients and the nemesis together. Return a generator of the clients' remaining work."""
@@ -213,6 +220,8 @@ class PhaseRunner:
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:
             return await self._compare_replicas()
+        if operation.f == COLLECT_ASSERTIONS:
+            return await assertions.collect_assertions(self.cluster)
         value = await self.injector.inject(operation, convert_real_to_loop_seconds(NEMESIS_TIMEOUT))
         if self.reducing:
             self.left_out |= frozenset(value["nodes"])

@@ -10,10 +10,18 @@ import asyncio
 import inspect
 
 from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
-from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, InjectionError, SetupError
+from splitbrain.harness.worlds import (
+    Cluster,
+    ClusterOfContainers,
+    ClusterOfExistingNodes,
+    InjectionError,
+    SetupError,
+)
 
 READY_TIMEOUT = 60.0
 """Seconds within which the system must serve."""
@@ -28,11 +36,32 @@ async def start_system(test: Test, cluster: Cluster) -> None:
     system, options = test.system, test.options
     if distances := options.compute_wan_latencies():
         await cluster.shape(distances)
+    if options.assertions:
+        enable_assertions(cluster)
     if not isinstance(cluster, ClusterOfExistingNodes):
         await _install_and_start_cluster(system, cluster, options)
+    elif isinstance(cluster, ClusterOfContainers):
+        await _await_client_ports(system, cluster, options)
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
     await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node_readiness(test, cluster, node, began))
+
+
+async def _await_client_ports(system: System, cluster: ClusterOfContainers, options: Options) -> None:
+    """Wait until every container listens on the system's port. Raises SetupError, which says where it
+    does."""
+    for port in getattr(system, "ports", ())[:1]:
+        waits = (cluster.await_port(node, port, READY_TIMEOUT) for node in options.nodes)
+        for why in filter(None, await asyncio.gather(*waits)):
+            remedy = (
+                f"check `port` in {system.description.file}"
+                if isinstance(system, DescribedSystem)
+                else (
+                    f"name the system with --system if it is not {system.name}, or its port with "
+                    f"--ports={port}:PORT"
+                )
+            )
+            raise SetupError(f"{why}: {remedy}")
 
 
 async def _install_and_start_cluster(system: System, cluster: Cluster, options: Options) -> None:

@@ -226,7 +226,7 @@ def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
     """
     steps = get_script(best).steps
     names = generate_node_names(best.nodes)
-    for count in (3, 1) if best.datacenters == 1 else ():
+    for count in (3, 1) if best.datacenters == 1 and not best.names else ():
         if count >= best.nodes:
             continue
         uses = {

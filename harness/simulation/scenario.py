@@ -26,6 +26,7 @@ from splitbrain.harness import limits, registry, trust
 from splitbrain.harness.assembly import (
     build_in_process_checkers,
     build_test,
+    create_configured_world,
     new_test_record,
     probe_world_capabilities,
 )
@@ -36,7 +37,6 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
-from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.run.checking import (
     check_history_and_decide_outcome,
     is_unknown_due_to_unresponsive_nodes,
@@ -50,18 +50,19 @@ from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, 
 from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import list_failure_signatures
-from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
+from splitbrain.harness.store.spec import PLACEMENT_FIELDS, BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Script, Test
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import IoFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 
-VERSION = 3
-"""Version 2 added `healed`, `rejoined` and `lookups`, and version 3 added `script`. Their defaults give an
-older file its meaning."""
+VERSION = 4
+"""Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
+`assertions`, `names` and `placement`. Their defaults give an older file its meaning."""
 
 MILLISECOND_NS = 1_000_000
 
@@ -123,6 +124,10 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     workload: str
     nodes: int = 5
     """The total number of nodes in all datacenters."""
+    names: list[str] = msgspec.field(default_factory=list)
+    """The nodes' names, if they are those of Compose services."""
+    placement: dict[str, str] = msgspec.field(default_factory=dict)
+    """The options with which the docker world creates the nodes, such as "compose" (`PLACEMENT_FIELDS`)."""
     rate: float = 20.0
     """Operations per second in the final phase, whose operations the scenario does not list."""
     time_limit: float
@@ -153,6 +158,10 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return ",".join(sorted(kinds)) or "none"
 
     @property
+    def node_names(self) -> list[str]:
+        return self.names or generate_node_names(self.nodes, self.datacenters)
+
+    @property
     def wall_clock_seconds(self) -> float:
         """The length of the main phase in wall-clock seconds: `time_limit` divided by `speed`."""
         return self.time_limit / self.speed
@@ -170,22 +179,29 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def build_test_record(self, world: str) -> TestRecord:
         """Return the record for a run of this scenario in `world`. Raises `registry.UnknownName`."""
-        spec = Spec(
-            **self.get_base_fields(),
+        spec = self._build_spec(world)
+        return msgspec.structs.replace(
+            new_test_record(spec),
+            name=f"{make_file_stem(self.workload)}-scenario",
+            adopted=spec.compose is not None,
+            **({} if world == "sim" else probe_world_capabilities(self.create_world(world), self.nemesis)),
+        )
+
+    def create_world(self, world: str) -> World:
+        """Return the real world called `world`, configured for this scenario. Raises
+        `registry.UnknownName`."""
+        return create_configured_world(self._build_spec(world))
+
+    def _build_spec(self, world: str) -> Spec:
+        return Spec(
+            **self.get_base_fields() | (self.placement if world == self.world else {}),
             seed=self.entropy,
             world=world,
             workload=self.workload,
             nemesis=self.nemesis,
-            nodes=generate_node_names(self.nodes, self.datacenters),
+            nodes=self.node_names,
             rate=self.rate,
             time_limit=self.time_limit,
-        )
-        return msgspec.structs.replace(
-            new_test_record(spec),
-            name=f"{make_file_stem(self.workload)}-scenario",
-            **(
-                {} if world == "sim" else probe_world_capabilities(registry.create_world(world), self.nemesis)
-            ),
         )
 
     def build_test(self, world: str = "sim") -> Test:
@@ -311,7 +327,13 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
     for name in ("rate", "time_limit", "operation_timeout"):
         if not getattr(scenario, name) > 0:
             yield f"{name} is {getattr(scenario, name):g}; it must be more than 0"
-    nodes = generate_node_names(scenario.nodes, scenario.datacenters)
+    for name in scenario.placement.keys() - set(PLACEMENT_FIELDS):
+        yield f"placement: no {name[:80]!r}; there are {', '.join(PLACEMENT_FIELDS)}"
+    if scenario.names and ("compose" not in scenario.placement or len({*scenario.names}) != scenario.nodes):
+        yield f"names: must be the {scenario.nodes} nodes of the Compose file in `placement`"
+    if scenario.placement and scenario.script is None:
+        yield "placement: only a scenario with a script can have it"
+    nodes = scenario.node_names
     functions = FUNCTIONS.get(scenario.workload)
     for number, invocation in enumerate(scenario.operations):
         if functions is not None and invocation.f not in functions:
@@ -393,6 +415,8 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
     `registry.UnknownName`.
     """
     trust.check_run_is_allowed(path, scenario, scenario.workload, None if world else scenario.world)
+    for name, value in scenario.placement.items():
+        raise trust.TrustRequired(path, name, value, "chooses the nodes' software")
     operations = getattr(registry.create_system(scenario.system), "operations", ())
     faults: list[Fault | ScriptStep] = [*scenario.faults, *(scenario.script.steps if scenario.script else ())]
     for fault in faults:

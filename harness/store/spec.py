@@ -43,6 +43,10 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The event that each fault waits for (`nemesis.moments`). If empty, faults follow their schedule."""
     speed: Annotated[int, msgspec.Meta(ge=1, le=SPEED_MAX)] = 1
     """How many seconds pass in the cluster per real second. All other times are the cluster's."""
+    client: list[str] | None = None
+    """The program that performs the operations in place of the system's own client."""
+    assertions: bool = False
+    """Whether the nodes' own assertions are collected and checked."""
 
     def get_base_fields(self) -> dict[str, Any]:
         """Return the fields that `BaseSpec` defines as a dict, as in
@@ -66,6 +70,8 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
             datacenters=self.datacenters,
             wan_latency=self.wan_latency,
             speed=self.speed,
+            client=self.client,
+            assertions=self.assertions,
         )
 
     # The names of earlier releases.
@@ -95,10 +101,21 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """The nodes' image in the docker world."""
     containers: str | None = None
     """The running containers that serve as nodes in the docker world."""
+    compose: str | None = None
+    """The Compose file whose project the docker world starts."""
+    services: str | None = None
+    """The Compose services that are nodes."""
+    ports: str | None = None
+    """The containers' ports that differ from the usual ones (`worlds.endpoints`)."""
+    tls: str | None = None
     hosts: str | None = None
     """The nodes of the ssh world."""
     clocks: str | None = None
     """The clocks that a clock fault changes in the ssh world."""
+
+
+PLACEMENT_FIELDS = ("image", "compose", "services", "ports", "tls")
+"""The fields of `Spec` with which the docker world creates equal nodes for any number of runs."""
 
 
 def generate_node_names(count: int, datacenters: int = 1) -> list[str]:

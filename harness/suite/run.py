@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from splitbrain.harness.cli.pytest_session import DIRECTORY
 from splitbrain.harness.options import get_option_value, resolve
 
 if TYPE_CHECKING:
@@ -108,6 +109,7 @@ def record_outcome(
     totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
     cuts = node_logs.describe_shortened_logs(directory)
     allowed = [results.summary] if results.outcome == "allowed" else []
+    properties.append((DIRECTORY, str(directory)))
     properties.append(
         (
             OUTCOME,

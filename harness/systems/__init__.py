@@ -44,7 +44,7 @@ class Options:
     methods."""
 
     nodes: tuple[str, ...]
-    """The names of all nodes: "n1", "n2", and so on."""
+    """The names of all nodes: "n1", "n2", and so on, or those of Compose services."""
     servers: int
     """The number of servers in each datacenter. They are its first nodes; the other nodes are client
     agents."""
@@ -71,6 +71,10 @@ class Options:
     speed: int = 1
     """How many times as fast the cluster's time passes (`--speed`). During the operations, so does the event
     loop's."""
+    client: Sequence[str] | None = None
+    """The program that performs the operations in place of the adapter's client (`--client`)."""
+    assertions: bool = False
+    """Whether the harness collects the assertions that the nodes make (`--assertions`)."""
 
     def get_datacenter_of(self, node: str) -> str:
         """Return the name of the node's datacenter: "dc1", "dc2", and so on."""
@@ -259,7 +263,8 @@ class System(Protocol, metaclass=KeepsOldNames):
     A run calls `install` and `start` for each node, then `join_nodes_into_cluster` and `await_ready`. After a
     fault has killed a node, it calls `start` again. The methods reach the nodes only through `cluster`, so
     one adapter works in every world. An optional attribute `search_space` (a `SearchSpace`) configures
-    `splitbrain hunt`.
+    `splitbrain hunt`. An optional attribute `ports` lists the ports that `--ports` may change, beginning with
+    the one on which every node serves clients.
     """
 
     name: str

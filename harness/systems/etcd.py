@@ -125,6 +125,7 @@ class Etcd(System):
     settings = None
     """Any flag of etcd's command line, without the dashes."""
     search_space = SEARCH_SPACE
+    ports: Sequence[int] = (CLIENT_PORT,)
 
     # Properties, because a subclass may not call this class's constructor.
 

@@ -60,6 +60,7 @@ class Patroni(postgres.Postgres):
     """The adapter for a PostgreSQL cluster whose failover Patroni manages."""
 
     name = "patroni"
+    ports = ()
     choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}
     operations = ("switchover", "restart", "reinitialize", "reload", "checkpoint", "vacuum")
     search_space = patroni_settings.SEARCH_SPACE

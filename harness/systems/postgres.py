@@ -7,6 +7,7 @@ There is no failover; `patroni` has that. All clients write to the primary. They
 from __future__ import annotations
 
 import asyncio
+import re
 import shlex
 import shutil
 from collections.abc import Mapping, Sequence
@@ -16,14 +17,22 @@ from posixpath import dirname
 from typing import Any
 
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.systems import Exemption, Options, Promise, System, postgres_search, postgres_settings
+from splitbrain.harness.systems import (
+    Exemption,
+    Options,
+    Promise,
+    System,
+    postgres_login,
+    postgres_search,
+    postgres_settings,
+)
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.postgres_settings import SCHEMA as SCHEMA
 from splitbrain.harness.systems.postgres_settings import SETTINGS as SETTINGS
 from splitbrain.harness.systems.postgres_settings import get_setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
 FRESH = Promise("A query sees all transactions that committed before it began", ISOLATION)
@@ -105,6 +114,7 @@ class Postgres(System):
     choices: Mapping[str, Sequence[str]] = SETTINGS
     operations: Sequence[str] = (*STATEMENTS, "backup")
     search_space = postgres_search.SEARCH_SPACE
+    ports: Sequence[int] = (postgres_login.PORT,)
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         level = get_setting(options, "isolation")
@@ -155,6 +165,11 @@ class Postgres(System):
             node, ["sh", "-c", script, primary, *_build_server_command(options)], {}, user="postgres"
         )
 
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        if options.adopted and self.ports:
+            await _prepare_existing_server(cluster, options, timeout)
+        await super().await_ready(cluster, options, timeout)
+
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return await query_first_row(cluster, options.nodes[0], "SHOW server_version")
 
@@ -189,6 +204,30 @@ class Postgres(System):
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         return 15.0  # the server replays its log from the last checkpoint
+
+
+async def _prepare_existing_server(cluster: Cluster, options: Options, timeout: float) -> None:
+    """Create the clients' table in a schema of its own, and verify what the promises assume."""
+    primary, deadline = options.nodes[0], asyncio.get_running_loop().time() + timeout
+    while True:
+        try:
+            [(is_standby, commit)] = await run_query(
+                cluster, primary, "SELECT pg_is_in_recovery(), current_setting('synchronous_commit')"
+            )
+            break
+        except (Refused, Indeterminate, TimeoutError) as error:
+            if "password" in str(error) or asyncio.get_running_loop().time() > deadline:
+                why = " ".join(str(error).split()) or "it does not answer"
+                raise SetupError(
+                    f"cannot log in to {primary} as POSTGRES_USER with POSTGRES_PASSWORD: {why}"
+                ) from error
+            await asyncio.sleep(0.2)
+    if is_standby:
+        raise SetupError(f"{primary} is a standby: name the primary first")
+    if commit == "off" and not _is_parameter_off(options, "synchronous_commit"):
+        raise SetupError(f"{primary} commits asynchronously: say so with --setting=synchronous_commit=off")
+    schema = re.sub("CREATE (TABLE|SEQUENCE)", r"\g<0> IF NOT EXISTS", SCHEMA)
+    await run_query(cluster, primary, f"CREATE SCHEMA IF NOT EXISTS {postgres_login.SCHEMA_NAME}; {schema}")
 
 
 def _build_shell_path_assignment(options: Options) -> str:
@@ -243,6 +282,8 @@ async def open_client(cluster: Cluster, options: Options, node: str, primary: st
     from splitbrain.harness.systems.postgres_client import PostgresClient  # its library may be missing
 
     near = f"host={cluster.address(node)}" if options.reads == "stale" else primary
+    if login := await postgres_login.build_login(cluster):
+        primary, near = f"{primary} {login}", f"{near} {login}"
     commit = None
     if get_setting(options, "synchronous_commit") == "mixed":
         commit = "on" if node == options.nodes[0] else "off"
@@ -285,7 +326,11 @@ async def run_query(
 
     async with asyncio.timeout(timeout):
         session = await cluster.create_client_in_network(
-            PostgresAdminSession, cluster.address(node), parameters, at=node
+            PostgresAdminSession,
+            cluster.address(node),
+            parameters,
+            await postgres_login.build_login(cluster),
+            at=node,
         )
         try:
             rows: list[tuple[Any, ...]] = await session.query(statement)

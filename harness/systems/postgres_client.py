@@ -7,6 +7,7 @@ import time
 from typing import Any, LiteralString
 
 import psycopg
+from psycopg.conninfo import conninfo_to_dict
 from psycopg.types.json import Jsonb
 
 from splitbrain._compat.renamed import KeepsOldNames
@@ -143,11 +144,12 @@ class PostgresClient(metaclass=KeepsOldNames):
 class PostgresAdminSession:
     """A database session that the adapter uses for status queries and maintenance.
 
-    `parameters` has server options for the session, in the form "-c name=value".
+    `parameters` has server options for the session, in the form "-c name=value". `login` has further
+    words of libpq's connection string.
     """
 
-    def __init__(self, address: str, parameters: str = "") -> None:
-        self._connection = _connect(f"host={address}", parameters)
+    def __init__(self, address: str, parameters: str = "", login: str = "") -> None:
+        self._connection = _connect(f"host={address} {login}", parameters)
 
     def query(self, statement: LiteralString) -> list[tuple[Any, ...]]:
         cursor = _execute(self._connection, statement)
@@ -160,12 +162,10 @@ class PostgresAdminSession:
 def _connect(server: str, parameters: str) -> psycopg.Connection[Any]:
     try:
         return psycopg.connect(
-            server,
-            user="postgres",
-            dbname="postgres",
+            f"user=postgres dbname=postgres {server}",
             autocommit=True,
             connect_timeout=CONNECT_SECONDS,
-            options=parameters,
+            options=f"{conninfo_to_dict(server).get('options', '')} {parameters}",
         )
     except psycopg.Error as error:
         raise Refused(str(error)) from error

@@ -16,11 +16,17 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Exemption, Options, Promise, System, redis_admin
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, SENTINEL_PORT, send_command
+from splitbrain.harness.systems.redis_admin import (
+    LOOKUP_SECONDS,
+    SENTINEL_PORT,
+    TIMEOUT_SECONDS,
+    send_command,
+)
 from splitbrain.harness.systems.redis_client import ANSWER_SECONDS as ANSWER_SECONDS
 from splitbrain.harness.systems.redis_client import CAS as CAS
 from splitbrain.harness.systems.redis_client import SCAN as SCAN
 from splitbrain.harness.systems.redis_client import WAIT_MS as WAIT_MS
+from splitbrain.harness.systems.redis_client import DirectRedisKV
 from splitbrain.harness.systems.redis_client import RedisKV as RedisKV
 from splitbrain.harness.systems.redis_search import SENTINEL_SEARCH_SPACE
 from splitbrain.harness.systems.settings import (
@@ -28,7 +34,8 @@ from splitbrain.harness.systems.settings import (
     find_forbidden_upgrade_change,
     list_options_before_and_after_upgrade,
 )
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.endpoints import get_endpoints
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
     from splitbrain.harness.history import VersionedValue
@@ -66,10 +73,19 @@ class Redis(System):
     """Any directive of redis.conf is a setting, and `sentinel.NAME` sets a sentinel's option for the master.
     `wait` is the number of replicas that must confirm each write of a client (WAIT)."""
 
+    ports: Sequence[int] = (redis_admin.PORT, SENTINEL_PORT)
+    _has_sentinels = True
+    """False if the nodes are containers that have none of this adapter's sentinels."""
+
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if get_required_replica_acks(options) else SENTINELS
         if len(options.nodes) == 1:
-            unless = _list_faults_that_lose_writes(options)
+            # A container may persist nothing.
+            unless = (
+                (Exemption("crash", PERSISTENCE),)
+                if options.adopted
+                else _list_faults_that_lose_writes(options)
+            )
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
             if collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
                 alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
@@ -116,14 +132,32 @@ class Redis(System):
         server = f"{sentinel} & {build_start_script(options)}"
         await cluster.start(node, ["sh", "-c", server], {})
 
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        if options.adopted and self.ports:
+            first = options.nodes[0]
+            self._has_sentinels = await _fetch_master_address(cluster, first, TIMEOUT_SECONDS) is not None
+            if get_endpoints(cluster).has_tls or await redis_admin.read_password(cluster, first):
+                self._has_sentinels = False
+            try:
+                await send_command(cluster, first, "PING")
+            except (Refused, Indeterminate) as error:
+                if "NOAUTH" in str(error):
+                    raise SetupError(
+                        f"{first} needs a password: set REDIS_PASSWORD in its environment"
+                    ) from error
+        await super().await_ready(cluster, options, timeout)
+
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
-        info = await run_redis_cli(cluster, options.nodes[0], "info server")
+        info = await send_command(cluster, options.nodes[0], "INFO", "server")
         # Valkey also reports a `redis_version`, which is always that of the fork.
         versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", info, re.MULTILINE))
         return f"{versions['valkey']}-valkey" if "valkey" in versions else str(versions.get("redis", ""))
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether all sentinels see the same healthy master, and all other nodes replicate from it."""
+        if not self._has_sentinels:
+            roles = [await send_command(cluster, node, "ROLE") for node in options.nodes]
+            return [role[0] for role in roles if role[0] == "master" or role[3] != "connected"] == ["master"]
         masters = set()
         for node in options.nodes:
             info = await send_command(cluster, node, "INFO", "sentinel", port=SENTINEL_PORT)
@@ -138,16 +172,9 @@ class Redis(System):
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the master that a majority of the sentinels names."""
-
-        async def fetch_master(node: str) -> Any:
-            with suppress(Refused, Indeterminate):
-                command = ("SENTINEL", "get-master-addr-by-name", "main")
-                return (
-                    await send_command(cluster, node, *command, port=SENTINEL_PORT, timeout=LOOKUP_SECONDS)
-                )[0]
-            return None
-
-        named = await asyncio.gather(*map(fetch_master, options.nodes))
+        if not self._has_sentinels:
+            return await _fetch_master_with_most_replicas(cluster, options)
+        named = await asyncio.gather(*(_fetch_master_address(cluster, node) for node in options.nodes))
         return next((n for n in options.nodes if 2 * named.count(cluster.address(n)) > len(named)), None)
 
     def get_max_recovery_seconds(self, options: Options) -> float:
@@ -160,10 +187,12 @@ class Redis(System):
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
-        sentinels = [cluster.address(other) for other in nearest_first]
-        return await cluster.create_client_in_network(
-            RedisKV, sentinels, get_required_replica_acks(options), at=node
-        )
+        addresses = [cluster.address(other) for other in nearest_first]
+        arguments = addresses, get_required_replica_acks(options), get_endpoints(cluster)
+        if self._has_sentinels:
+            return await cluster.create_client_in_network(RedisKV, *arguments, at=node)
+        password = await redis_admin.read_password(cluster, node)
+        return await cluster.create_client_in_network(DirectRedisKV, *arguments, password, at=node)
 
     # --- Replicated
 
@@ -192,6 +221,26 @@ class Redis(System):
         self, cluster: Cluster, options: Options, node: str, operation: str
     ) -> None:
         await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
+
+
+async def _fetch_master_address(cluster: Cluster, node: str, timeout: float = LOOKUP_SECONDS) -> str | None:
+    """Return the address of the master that the node's sentinel names, or None if it names none."""
+    with suppress(Refused, Indeterminate):
+        command = ("SENTINEL", "get-master-addr-by-name", "main")
+        named = await send_command(cluster, node, *command, port=SENTINEL_PORT, timeout=timeout)
+        return str(named[0]) if named else None
+    return None
+
+
+async def _fetch_master_with_most_replicas(cluster: Cluster, options: Options) -> str | None:
+    async def count_replicas(node: str) -> int:
+        with suppress(Refused, Indeterminate):
+            role = await send_command(cluster, node, "ROLE", timeout=LOOKUP_SECONDS)
+            return len(role[2]) if role[0] == "master" else -1
+        return -1
+
+    counts = await asyncio.gather(*map(count_replicas, options.nodes))
+    return options.nodes[counts.index(max(counts))] if max(counts) >= 0 else None
 
 
 def _list_faults_that_lose_writes(options: Options) -> tuple[Exemption, ...]:

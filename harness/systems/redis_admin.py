@@ -11,12 +11,13 @@ import shlex
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.streams import open_stream
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, ClusterOfContainers
 
 PORT = 6379
 SENTINEL_PORT = 26379
@@ -55,16 +56,32 @@ async def send_commands(
 
     Raises Refused if the node is down or replies with an error, and Indeterminate if no reply arrives.
     """
+    password = await read_password(cluster, node) if port == PORT else None
+    login = [("AUTH", password)] if password else []
     try:
         async with asyncio.timeout(timeout):
             reader, writer = await open_stream(cluster, node, port)
             try:
-                writer.write(b"".join(map(_encode_command, commands)))
+                writer.write(b"".join(map(_encode_command, [*login, *commands])))
+                if login:
+                    with suppress(
+                        Refused
+                    ):  # a server without a password rejects AUTH, and serves all the same
+                        await _read_reply(reader)
                 return [await _read_reply(reader) for _ in commands]
             finally:
                 writer.close()
     except (OSError, EOFError) as error:  # TimeoutError is an OSError
         raise Indeterminate(f"{node}: no reply to {commands[-1][0]}") from error
+
+
+async def read_password(cluster: Cluster, node: str) -> str | None:
+    """Return the password in the environment of the node's container, if it has one."""
+    if not isinstance(cluster, ClusterOfContainers):
+        return None
+    return await cluster.read_variable(node, "REDIS_PASSWORD") or await cluster.read_variable(
+        node, "VALKEY_PASSWORD"
+    )
 
 
 async def read_keys(cluster: Cluster, node: str, pattern: str, *, in_cluster: bool = False) -> dict[str, Any]:

@@ -1,16 +1,18 @@
-"""A workload's client of a Redis master, which it finds through the sentinels."""
+"""A workload's client of a Redis master, which it finds through the sentinels or by asking the servers."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
+    import redis
     from redis.backoff import NoBackoff
     from redis.exceptions import ReadOnlyError, RedisError, ResponseError
     from redis.retry import Retry
@@ -39,10 +41,11 @@ class RedisKV(metaclass=KeepsOldNames):
     is the number of replicas that must confirm each write.
     """
 
-    def __init__(self, sentinels: Sequence[str], replicas: int = 0) -> None:
-        no_retry = Retry(NoBackoff(), 0)
+    def __init__(self, sentinels: Sequence[str], replicas: int = 0, endpoints: Endpoints = USUAL) -> None:
         discovery = Sentinel(
-            [(one, 26379) for one in sentinels], socket_timeout=ANSWER_SECONDS / 2, retry=no_retry
+            [(one, endpoints.get_port(26379)) for one in sentinels],
+            socket_timeout=ANSWER_SECONDS / 2,
+            retry=Retry(NoBackoff(), 0),
         )
         self._master = discovery.master_for("main", socket_timeout=ANSWER_SECONDS)
         self._replicas = replicas
@@ -132,11 +135,44 @@ class RedisKV(metaclass=KeepsOldNames):
                 if isinstance(error.__context__, ReadOnlyError):
                     raise Disconnected(str(error)) from error
                 raise Indeterminate(str(error)) from error
+        if isinstance(reply, ReadOnlyError):  # the master was deposed
+            raise Disconnected(str(reply))
         if isinstance(reply, ResponseError):
             raise Refused(str(reply))
         if confirmed and (isinstance(confirmed[0], ResponseError) or confirmed[0] < replicas):
             raise Indeterminate(f"of {replicas} replicas, {confirmed[0]} confirmed the write")
         return reply
+
+
+class DirectRedisKV(RedisKV):
+    """A client that needs no sentinel. It connects to the first of `servers` that says it is a master."""
+
+    def __init__(
+        self, servers: Sequence[str], replicas: int, endpoints: Endpoints, password: str | None
+    ) -> None:
+        self._replicas = replicas
+        why = "none of the nodes is one"
+        for address in servers:
+            self._master = redis.Redis(
+                address,
+                endpoints.get_port(6379),
+                password=password,
+                socket_timeout=ANSWER_SECONDS,
+                socket_connect_timeout=ANSWER_SECONDS / 4,
+                retry=Retry(NoBackoff(), 0),
+                ssl=endpoints.has_tls,
+                ssl_cert_reqs="none",
+                ssl_check_hostname=False,
+                ssl_certfile=endpoints.certificate,
+                ssl_keyfile=endpoints.key,
+            )
+            try:
+                if cast(Any, self._master.role())[0] == b"master":
+                    return
+            except RedisError as error:
+                why = str(error)
+            self.close()
+        raise Refused(f"no master: {why}")
 
 
 def _decode_json_value(value: bytes | None) -> Any:

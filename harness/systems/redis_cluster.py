@@ -82,6 +82,7 @@ class RedisCluster(Redis):
     replicas."""
 
     name = "redis-cluster"
+    ports = ()
     search_space = CLUSTER_SEARCH_SPACE
     settings = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
 

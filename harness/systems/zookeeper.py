@@ -26,6 +26,7 @@ from splitbrain.harness.systems.zookeeper_client import ZooKeeperKV as ZooKeeper
 from splitbrain.harness.systems.zookeeper_jvm import CLASSES as CLASSES
 from splitbrain.harness.systems.zookeeper_search import SEARCH_SPACE
 from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds.endpoints import get_endpoints
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
     from splitbrain.harness.history import VersionedValue
@@ -77,6 +78,7 @@ class ZooKeeper(System):
     """A ZooKeeper ensemble in which every node is a voting server."""
 
     name = "zookeeper"
+    ports: Sequence[int] = (CLIENT_PORT,)
     search_space = SEARCH_SPACE
     settings = ("forceSync", *(setting.name for setting in SEARCH_SPACE.settings))
     accepts_other_settings = True
@@ -182,7 +184,7 @@ class ZooKeeper(System):
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await cluster.create_client_in_network(
-            ZooKeeperKV, cluster.address(node), options.reads == "consistent"
+            ZooKeeperKV, cluster.address(node), options.reads == "consistent", get_endpoints(cluster)
         )
 
     # --- Replicated
@@ -249,7 +251,9 @@ class ZooKeeper(System):
 
 @asynccontextmanager
 async def _open_admin_client(cluster: Cluster, node: str) -> AsyncIterator[Any]:
-    admin = await cluster.create_client_in_network(ZooKeeperAdmin, cluster.address(node))
+    admin = await cluster.create_client_in_network(
+        ZooKeeperAdmin, cluster.address(node), get_endpoints(cluster)
+    )
     try:
         yield admin
     finally:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
     from splitbrain.harness.history import VersionedValue
@@ -33,10 +34,18 @@ ANSWER_SECONDS = 3.0
 class _Session:
     """A client session with one ZooKeeper server. The constructor raises Refused if it cannot open one."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, endpoints: Endpoints = USUAL) -> None:
         logger = logging.getLogger("kazoo")
         logger.setLevel(logging.CRITICAL)  # kazoo logs every lost connection
-        self._client = KazooClient(f"{address}:{CLIENT_PORT}", timeout=SESSION_SECONDS, logger=logger)
+        self._client = KazooClient(
+            f"{address}:{endpoints.get_port(CLIENT_PORT)}",
+            timeout=SESSION_SECONDS,
+            logger=logger,
+            use_ssl=endpoints.has_tls,
+            verify_certs=False,
+            certfile=endpoints.certificate,
+            keyfile=endpoints.key,
+        )
         try:
             self._client.start(timeout=ANSWER_SECONDS)
         except (KazooException, KazooTimeoutError) as error:
@@ -69,8 +78,8 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
     With `sync=True`, `read` first sends a `sync` request, which makes the server catch up with the leader.
     """
 
-    def __init__(self, address: str, sync: bool) -> None:
-        super().__init__(address)
+    def __init__(self, address: str, sync: bool, endpoints: Endpoints = USUAL) -> None:
+        super().__init__(address, endpoints)
         self._sync = sync
         self._locks: dict[str, str] = {}
         """The znode of each lock that this client holds, by key."""

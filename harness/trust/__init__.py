@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Protocol
 from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.systems import System, is_setting
+from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.test import Workload
 from splitbrain.harness.trust import modules, search_path, settings
 from splitbrain.harness.worlds import World
@@ -98,6 +99,8 @@ def check_run_is_allowed(file: Path, spec: BaseSpec, workload: str, world: str |
     """
     if spec.agent:
         raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")
+    if spec.client:
+        raise TrustRequired(file, "client", " ".join(spec.client), "is a command")
     for target in spec.upgrade_to:
         if not is_setting(target):
             raise TrustRequired(file, "upgrade target", target, "is a command")
@@ -118,6 +121,8 @@ def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> N
     module, colon, _ = name.partition(":")
     if len(name) > NAME_MAX:
         raise TrustRequired(file, kind, name, f"is longer than {NAME_MAX} characters")
+    if kind == "system" and is_system_file(name):
+        raise TrustRequired(file, kind, name, "is a file that names commands")
     if not colon:
         return
     if not all(module.split(".")):  # Python would import `a` before it rejects `a.` or `a..b`

@@ -79,6 +79,9 @@ CAPABILITIES: Mapping[str, str] = {
 }
 """Every capability that a world can declare, with its description."""
 
+ASSERTIONS_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
+"""The environment variable that names the file into which an Antithesis SDK writes its assertions."""
+
 DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
 """The Python packages that `Cluster.get_python_command` can import if the system declares none of its own."""
 
@@ -497,6 +500,32 @@ class ClusterOfExistingNodes(Protocol):
         ...
 
 
+@runtime_checkable
+class ClusterOfContainers(Protocol):
+    """A cluster of existing nodes that can tell how another tool has configured them."""
+
+    async def read_variable(self, node: str, name: str) -> str | None:
+        """Return the value of one of the node's environment variables, or None if it is unset or empty."""
+        ...
+
+    async def await_port(self, node: str, usual_port: int, timeout: float) -> str | None:
+        """Wait until the node listens on a port. Return None if it does, and else say where it listens."""
+        ...
+
+
+@runtime_checkable
+class ClusterWithAssertions(Protocol):
+    """A cluster that collects the output of the Antithesis SDKs in its nodes' processes."""
+
+    def enable_assertions(self) -> None:
+        """Give each process that starts from now on a file for its assertions. Raises SetupError."""
+        ...
+
+    async def read_assertion_output(self, node: str) -> Sequence[bytes]:
+        """Return the contents of the node's files, including those of processes that were killed."""
+        ...
+
+
 class BaseCluster(metaclass=KeepsOldNames):
     """A base class for clusters that support only some capabilities.
 
@@ -686,6 +715,24 @@ class WorldWithExistingNodes(Protocol):
 
     adopts: bool
     """Whether the world is configured to adopt existing nodes."""
+
+
+class SystemOptions(Protocol):
+    """The part of `systems.Options` that a world needs if it starts the system itself, as Compose does."""
+
+    @property
+    def extra(self) -> Mapping[str, str] | None: ...
+    @property
+    def client(self) -> Sequence[str] | None: ...
+    @property
+    def assertions(self) -> bool: ...
+
+
+@runtime_checkable
+class WorldWithSystemOptions(Protocol):
+    """A world whose clusters depend on the run's options. The harness sets them before it opens a cluster."""
+
+    system_options: SystemOptions | None
 
 
 class World(Protocol, metaclass=KeepsOldNames):

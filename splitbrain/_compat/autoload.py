@@ -1,7 +1,7 @@
 """The pytest entry point. It loads `splitbrain.harness.plugin` for a session that uses it, and for no other.
 
-A session uses the plugin if a test asks for its fixture, or if the command line has one of its options and
-nothing else defines that option. Other sessions get no option, no fixture and no output from splitbrain.
+A session uses the plugin if a test has its fixture or marker, or if the command line has one of its options
+and nothing else defines that option. Other sessions get no option, no fixture and no output from splitbrain.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ import pytest
 from splitbrain._compat.finder import stop_assertion_rewriting
 
 _FIXTURE = "splitbrain_promise"
+_MARKER = "splitbrain"
+MARKER_HELP = f"{_MARKER}(**options): the options of a scripted test's `cluster`, such as system='etcd'"
 
 stop_assertion_rewriting()
 
@@ -44,12 +46,23 @@ def pytest_load_initial_conftests(
     return result
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Declare the marker, which pytest looks up before the test that has it can load the plugin."""
+    if MARKER_HELP not in config.getini("markers"):
+        config.addinivalue_line("markers", MARKER_HELP)
+
+
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Load splitbrain's pytest plugin when the first test that uses its fixture is collected."""
+    """Load splitbrain's pytest plugin when the first test that has its fixture or marker is collected."""
     manager = metafunc.config.pluginmanager
-    if _FIXTURE not in metafunc.fixturenames or is_loaded(manager):
+    causes = [
+        f"{name} is a fixture" for name in (_FIXTURE, "splitbrain_cluster") if name in metafunc.fixturenames
+    ]
+    if metafunc.definition.get_closest_marker(_MARKER) is not None:
+        causes.append(f"{_MARKER} is a marker")
+    if not causes or is_loaded(manager):
         return
-    with _explain_option_conflicts(f"{_FIXTURE} is a fixture"):
+    with _explain_option_conflicts(causes[0]):
         plugin = load(manager)
     if plugin:
         plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load

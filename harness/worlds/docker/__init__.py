@@ -24,7 +24,8 @@ everything is healed and stopped. Only the network and containers that never sta
 clean
 --machines` finds them by their label (`leftovers`).
 
-Existing containers in which the system is already running can serve as nodes too (`adopted`).
+Existing containers in which the system is already running can serve as nodes too (`adopted`). So can those of
+a Compose project, which is started for the run (`compose_file`, `compose`).
 
 The modules that run in containers (`node`, `hub`, `supervisor`, `relay`) import only the standard library and
 splitbrain.

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,6 +35,8 @@ _USUAL_SOCKET = "/var/run/docker.sock"
 """The path at which a remote engine's socket is assumed to be on its own host."""
 
 _POLL_SECONDS = 0.1
+_HEALTHY_SECONDS = 10.0
+"""How long a healthy container may take to listen. Some health checks pass during an image's set-up."""
 
 
 @dataclass(frozen=True)
@@ -45,6 +48,9 @@ class ContainerInfo:
     home: str
     networks: Mapping[str, str]
     """The names of the networks on which the container has an address, by network id."""
+    environment: Mapping[str, str]
+    is_healthy: bool
+    """Whether the container has a health check, and passes it."""
 
 
 class AdoptedCluster(ContainerCluster):
@@ -76,18 +82,29 @@ class AdoptedCluster(ContainerCluster):
         self._starts = {node: asyncio.Lock() for node in nodes}
         self._restart_watchers: set[asyncio.Task[None]] = set()
         """The tasks that wait for a restart policy to bring a container back."""
+        self._secrets: dict[tuple[str, str], str] = {}
         self._closed = False
 
     # --- Up and down
 
     async def boot(self) -> None:
         self._make_directories()
+        await self._find_containers()
+        await self._start_hub_with_engine_socket([one.id for one in self._found.values()])
+        await run_on_thread(self._check_not_used_by_other_run)
+        await self._adopt_containers()
+
+    async def _find_containers(self) -> None:
         found, self._network = await run_on_thread(find_containers, self._engine, self._named)
         self._found = dict(zip(self.nodes, found, strict=True))
+
+    async def _start_hub_with_engine_socket(self, containers: Sequence[str], *arguments: str) -> None:
+        """Start the hub, which reserves `containers`. `arguments` follow its name on its command line."""
         try:
             await self._start_hub(
                 self._make_resource_name(HUB),
-                labels={ADOPTED: ",".join(one.id for one in found)},
+                *arguments,
+                labels={ADOPTED: ",".join(containers)} if containers else {},
                 # The hub reads the containers' interfaces, and must stay until it has undone all faults.
                 pid_mode="host",
                 cap_add=["NET_ADMIN", "NET_RAW", "SYS_PTRACE"],
@@ -103,7 +120,8 @@ class AdoptedCluster(ContainerCluster):
                 "on its machine. Adopting containers needs that socket, to restart them if the harness is "
                 "killed"
             ) from error
-        await run_on_thread(self._check_not_used_by_other_run)
+
+    async def _adopt_containers(self) -> None:
         await self._create_firewall_rules([[] for _ in self.nodes])
         await asyncio.gather(*map(self._adopt_container, self.nodes))
 
@@ -220,6 +238,59 @@ class AdoptedCluster(ContainerCluster):
 
     async def read(self, node: str, name: str) -> bytes:
         return await run_on_thread(self._read_file, node, os.path.join(self.get_home_directory(node), name))
+
+    async def read_variable(self, node: str, name: str) -> str | None:
+        """Return an environment variable of the node's container, or None if it is unset or empty.
+
+        As in most images, NAME_FILE may name a file that has the value instead.
+        """
+        environment = self._found[node].environment
+        if not (path := environment.get(f"{name}_FILE")):
+            return environment.get(name) or None
+        if (node, name) not in self._secrets:
+            self._secrets[node, name] = (await self.read(node, path)).decode().rstrip("\r\n")
+        return self._secrets[node, name]
+
+    async def await_port(self, node: str, usual_port: int, timeout: float) -> str | None:
+        """Wait until the node listens on a port. Return None if it does, and else say where it listens.
+
+        A container that has passed its health check gets only a few seconds of `timeout`.
+        """
+        loop, port = asyncio.get_running_loop(), self.endpoints.get_port(usual_port)
+        deadline = loop.time() + (min(timeout, _HEALTHY_SECONDS) if self._found[node].is_healthy else timeout)
+        while self.is_process_running(node):
+            listeners = await run_on_thread(self._list_listeners, node)
+            if listeners is None or (port, False) in listeners:
+                break
+            if loop.time() > deadline:
+                if (port, True) in listeners:
+                    return f"{node} listens on port {port} only at localhost, not at 0.0.0.0"
+                others = ", ".join(str(one) for one, is_local in sorted(listeners) if not is_local)
+                return f"{node} does not listen on port {port}" + (f", but on {others}" if others else "")
+            await asyncio.sleep(5 * _POLL_SECONDS)
+        return None
+
+    def _list_listeners(self, node: str) -> set[tuple[int, bool]] | None:
+        """Return the node's listening TCP ports, each with whether it is on loopback. None if that is
+        unknown."""
+        pid = self._inspect_container_of_node(node)["State"]["Pid"]
+        with self._engine.translate_errors(f"list the ports of {node}"):
+            command = ["cat", f"/proc/{pid}/net/tcp", f"/proc/{pid}/net/tcp6"]
+            made = self._engine.api.exec_create(self._attached[HUB].container, command, stderr=False)
+            table = self._engine.api.exec_start(made["Id"]).decode()
+        listeners = re.findall(r"^ *\d+: (\w+):(\w+) \S+ 0A ", table, re.MULTILINE)
+        # The kernel prints an address as little-endian words.
+        return (
+            {
+                (int(port, 16), address.endswith("7F") or address == "01000000".rjust(32, "0"))
+                for address, port in listeners
+            }
+            if table
+            else None
+        )
+
+    def enable_assertions(self) -> None:
+        raise SetupError("--assertions: a container that already runs cannot get a variable; use --compose")
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         self._raise_unsupported(node, f"{name} is not written")
@@ -414,4 +485,6 @@ def _inspect_container(engine: Engine, name: str) -> ContainerInfo:
         name=called,
         home=container["Config"]["WorkingDir"] or "/",
         networks={network["NetworkID"]: known for known, network in networks if network["IPAddress"]},
+        environment=dict(one.partition("=")[::2] for one in container["Config"].get("Env") or ()),
+        is_healthy=(container["State"].get("Health") or {}).get("Status") == "healthy",
     )

@@ -15,16 +15,19 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, fast_loop
+from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, SystemOptions, fast_loop
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
+from splitbrain.harness.worlds.docker.compose import ComposeCluster
+from splitbrain.harness.worlds.docker.compose_file import Project, find_compose_command, read_project
 from splitbrain.harness.worlds.docker.engine import HUB, RUN, Engine
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
+from splitbrain.harness.worlds.endpoints import Endpoints, parse_endpoints
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd
-from splitbrain.harness.worlds.real import dial_guard
+from splitbrain.harness.worlds.real import bundle, dial_guard
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import NodeHandle
 from splitbrain.harness.worlds.real.disk_faults import CORRUPTION_CAPABILITIES, DISK_CAPABILITIES
@@ -68,7 +71,8 @@ class Docker(metaclass=KeepsOldNames):
     """The `docker` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,
-    `WorldWithHostSpecificCapabilities`, `WorldWithExistingNodes`, `TrafficShapingWorld` and `CleanableWorld`.
+    `WorldWithHostSpecificCapabilities`, `WorldWithExistingNodes`, `WorldWithSystemOptions`,
+    `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "docker"
@@ -76,37 +80,87 @@ class Docker(metaclass=KeepsOldNames):
     foreign = True
 
     def __init__(self) -> None:
-        self.options: dict[str, str | None] = {"image": None, "containers": None}
+        self.options: dict[str, str | None] = dict.fromkeys(
+            ("image", "containers", "compose", "services", "ports", "tls")
+        )
         """`image` is an image name, a Dockerfile or its directory; by default, an image is built from this
         project. `containers` is a comma-separated list of containers to adopt; by default, new ones are
-        created."""
+        created. The others have the meanings of the command line's options."""
+        self.system_options: SystemOptions | None = None
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
         self.packages: tuple[str, ...] = DEFAULT_PACKAGES
 
     @property
     def adopts(self) -> bool:
-        return self.options["containers"] is not None
+        return self.options["containers"] is not None or self.options["compose"] is not None
 
     def find_setup_problem(self) -> str | None:
         try:
+            if self.options["compose"] is not None:
+                find_compose_command()
             Engine().close()
         except SetupError as error:
             return str(error)
         return None
 
     def list_configured_hosts(self) -> Sequence[str] | None:
-        """Return the existing containers that the user chose as nodes, or None if there are none."""
+        """Return the existing containers or the services that the user chose as nodes, or else None."""
+        self._check_options()
+        if self.options["compose"] is not None:
+            return list(self._read_project().select_nodes(self.options["services"]))
         if (named := self.options["containers"]) is None:
             return None
-        if self.options["image"] is not None:
-            raise SetupError("--image and --containers exclude each other: containers have their own image")
         containers = [name.strip() for name in named.split(",")]
         if not all(containers):
             raise SetupError(f"--containers={named}: must be names or ids, joined by commas")
         if twice := sorted({name for name in containers if containers.count(name) > 1}):
             raise SetupError(f"--containers={named}: names {', '.join(twice)} twice")
         return containers
+
+    def _check_options(self) -> None:
+        given = [f"--{name}" for name in ("image", "containers", "compose") if self.options[name] is not None]
+        if len(given) > 1:
+            raise SetupError(f"{given[0]} and {given[1]} exclude each other: containers have their own image")
+        if (image := self.options["image"] or "").endswith((".yml", ".yaml")):
+            raise SetupError(f"--image={image}: this looks like a Compose file; use --compose={image}")
+        if self.options["services"] is not None and self.options["compose"] is None:
+            raise SetupError("--services: it has no effect without --compose")
+        for name in ("ports", "tls"):
+            if self.options[name] is not None and not self.adopts:
+                raise SetupError(f"--{name}: it has no effect without --compose or --containers")
+        self._parse_endpoints()
+
+    def _parse_endpoints(self) -> Endpoints:
+        try:
+            return parse_endpoints(self.options["ports"], self.options["tls"])
+        except ValueError as error:
+            raise SetupError(str(error)) from error
+
+    def _read_project(self) -> Project:
+        assert self.options["compose"] is not None
+        return read_project(
+            self.options["compose"], (self.system_options and self.system_options.extra) or {}
+        )
+
+    def _prepare_compose_cluster(
+        self, engine: Engine, own: images.Image, run_name: str, nodes: Sequence[str], directory: Path
+    ) -> ComposeCluster:
+        project = self._read_project()
+        replicas = project.select_nodes(self.options["services"])
+        if list(replicas) != list(nodes):
+            raise SetupError(
+                f"{project.file} now has the nodes {', '.join(replicas)}, not {', '.join(nodes)}"
+            )
+        has_assertions = self.system_options is not None and self.system_options.assertions
+        if has_assertions and (scaled := [one.service for one in replicas.values() if one.number > 1]):
+            raise SetupError(
+                f"--assertions: the replicas of {scaled[0]} would share one file; give each node "
+                "its own service"
+            )
+        return ComposeCluster(
+            engine, own, run_name, directory, project, replicas, has_assertions=has_assertions, tell=self.tell
+        )
 
     def get_traffic_shaper_name(self) -> str:
         return self._detect_features().shaped_by
@@ -211,18 +265,24 @@ class Docker(metaclass=KeepsOldNames):
                 image = await run_on_thread(
                     images.build_image_with_packages, engine, own, self.packages, self.tell
                 )
+            run_name = uuid.uuid4().hex[:8]
+            cluster: DockerCluster | AdoptedCluster
+            if self.options["compose"] is not None:
+                cluster = self._prepare_compose_cluster(engine, own, run_name, nodes, directory)
+            elif containers is not None:
+                cluster = AdoptedCluster(engine, own, run_name, nodes, directory, containers)
+            else:
+                disks = bool(self.needed & DISK_CAPABILITIES)
+                cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
+                cluster.has_default_image = named is None
+                cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         except BaseException:
             engine.close()
             raise
-        run_name = uuid.uuid4().hex[:8]
-        cluster: DockerCluster | AdoptedCluster
-        if containers is None:
-            disks = bool(self.needed & DISK_CAPABILITIES)
-            cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
-            cluster.has_default_image = named is None
-            cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
-        else:
-            cluster = AdoptedCluster(engine, own, run_name, nodes, directory, containers)
+        cluster.endpoints = self._parse_endpoints()
+        cluster.client_files = bundle.list_command_files(
+            (self.system_options and self.system_options.client) or ()
+        )
         try:
             await cluster.boot()
         except BaseException:

@@ -1,9 +1,10 @@
 """The hub, which cuts and shapes a run's links. It runs in a container in the network of the engine's host.
 
-    python -m splitbrain.harness.worlds.docker.hub [NAME | sweep | probe | disks]
+    python -m splitbrain.harness.worlds.docker.hub [NAME [RUN] | sweep | probe | disks]
 
 - No argument: serve the harness over the standard streams.
-- NAME: the same for adopted containers. NAME is the hub's own container.
+- NAME: the same for adopted containers. NAME is the hub's own container. With RUN, the containers are those
+  of that run's Compose project, which the hub removes at the end.
 - `sweep`: print the runs that have rules on this host, then remove the rules of the runs named on stdin.
 - `probe`: print the shaping mechanism, and why clock faults and resets are unavailable. Needs a private
   network.
@@ -37,6 +38,7 @@ from pathlib import Path
 from splitbrain.harness.worlds.clocks import vdso
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import faults
+from splitbrain.harness.worlds.docker.engine import RUN
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.links import netem, reset
 from splitbrain.harness.worlds.links.bridge import Bridge, BridgePort, describe_traffic_shaper
@@ -67,13 +69,17 @@ def main() -> None:
                 syscalls.explain_why_unavailable(),
             ]
             sys.stdout.write(f"{json.dumps(found)}\n")
-        case [name]:
+        case [name, *run]:
             os.makedirs(faults.DIRECTORY)
             LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
             switch = UserspaceSwitch()
             framing.serve(
                 read_network_namespace_id(),
-                lambda control: _serve_then_undo_container_faults(control, name, switch),
+                lambda control: (
+                    _serve_then_remove_project(control, name, run[0], switch)
+                    if run
+                    else _serve_then_undo_container_faults(control, name, switch)
+                ),
             )
         case _:
             switch = UserspaceSwitch()
@@ -170,6 +176,22 @@ def _serve_then_undo_container_faults(
         ]
         if not failed:
             engine.remove_container(name)  # this kills the current process
+    sys.exit(1)
+
+
+def _serve_then_remove_project(control: socket.socket, name: str, run: str, switch: UserspaceSwitch) -> None:
+    """Serve a run on a Compose project. When the harness disconnects, remove the project and the hub
+    `name`."""
+    serve(control, switch)
+    engine = LocalEngine()
+    for _ in range(_ATTEMPTS):
+        try:
+            # The engine may still have been working on a request of Compose during the first pass.
+            if not engine.remove_labelled_resources(f"{RUN}={run}", spared=name):
+                engine.remove_container(name)  # this kills the current process
+            time.sleep(_PAUSE_SECONDS / 4)
+        except (EngineError, OSError):
+            time.sleep(_PAUSE_SECONDS)
     sys.exit(1)
 
 

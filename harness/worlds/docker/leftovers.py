@@ -28,13 +28,15 @@ _STARTING_SECONDS = 10.0
 
 
 def remove_leftovers(engine: Engine) -> Iterator[str]:
-    """Remove the containers, networks and firewall rules of killed runs, and yield a description of each.
+    """Remove the containers, networks, volumes and firewall rules of killed runs, and yield a description of
+    each.
 
     If no run is in progress, this also removes splitbrain's images that no container uses.
     """
     with engine.translate_errors("remove what is left of killed runs"):
         # List the live runs last, so that a run which has just started is not taken for dead.
         containers, networks = _list_containers(engine), engine.api.networks(filters={"label": RUN})
+        volumes = engine.api.volumes(filters={"label": RUN})["Volumes"] or ()
         alive = _find_live_runs(engine)
         for container in containers:
             if container["Labels"][RUN] not in alive:
@@ -45,6 +47,10 @@ def remove_leftovers(engine: Engine) -> Iterator[str]:
         for network in networks:
             if network["Labels"][RUN] not in alive and engine.remove_network(network["Id"]):
                 yield f"network {network['Name']}"
+        for volume in volumes:
+            if volume["Labels"][RUN] not in alive:
+                engine.api.remove_volume(volume["Name"])
+                yield f"volume {volume['Name']}"
         if engine.api.images(
             filters={"label": images.LOADER_LABEL}
         ):  # otherwise no run has ever used this engine

@@ -12,7 +12,7 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -90,6 +90,30 @@ class LocalEngine:
     def remove_container(self, container: str) -> None:
         """Remove the container, killing it if it is running."""
         self._request("DELETE", f"/containers/{container}?force=1&v=1")
+
+    def remove_labelled_resources(self, label: str, spared: str) -> int:
+        """Remove all containers, networks and volumes with the label, except the container named `spared`.
+
+        Return how many there were.
+        """
+        query = urlencode({"all": "1", "filters": json.dumps({"label": [label]})})
+        containers = self._request("GET", f"/containers/json?{query}")
+        paths = [
+            *(
+                f"/containers/{one['Id']}?force=1&v=1"
+                for one in containers
+                if f"/{spared}" not in one["Names"]
+            ),
+            *(f"/networks/{one['Id']}" for one in self._request("GET", f"/networks?{query}")),
+            *(
+                f"/volumes/{one['Name']}"
+                for one in self._request("GET", f"/volumes?{query}")["Volumes"] or ()
+            ),
+        ]
+        for path in paths:
+            with suppress(EngineError):  # it is gone already, or the caller's next pass finds it again
+                self._request("DELETE", path)
+        return len(paths)
 
     def stream_logs(self, container: str, *, terminal: bool, since: str | None) -> Iterator[bytes]:
         """Yield the container's output until it exits, starting now or at the Unix time `since`.

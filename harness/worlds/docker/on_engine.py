@@ -16,6 +16,7 @@ from splitbrain import ROOT
 from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, shapes
 from splitbrain.harness.worlds.docker import hub, images
 from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine, format_resource_name
+from splitbrain.harness.worlds.endpoints import USUAL
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
@@ -33,6 +34,9 @@ class ContainerCluster(DiskFaultCluster):
 
     _network: str
     """The name or id of the Docker network that all nodes are on."""
+    endpoints = USUAL
+    client_files: Sequence[str] = ()
+    """The files and directories that the command of `--client` needs."""
 
     def __init__(
         self, engine: Engine, own: images.Image, run_name: str, nodes: Sequence[str], directory: Path
@@ -190,7 +194,7 @@ class ContainerCluster(DiskFaultCluster):
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        loop = asyncio.get_running_loop()
+        loop, port = asyncio.get_running_loop(), self.endpoints.get_port(port)
         # A process in the hub's network namespace reaches the bridge directly. Its packets are not forwarded,
         # so cuts do not affect them. A rootless or remote engine needs the relay.
         if self._hub_network != hub.read_network_namespace_id():
@@ -201,7 +205,10 @@ class ContainerCluster(DiskFaultCluster):
             if isinstance(sock, dial_guard.UnrestrictedSocket):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
-            return await loop.create_connection(factory, sock=sock)
+            tls = self.endpoints.get_tls_context()
+            return await loop.create_connection(
+                factory, sock=sock, ssl=tls, server_hostname=node if tls else None
+            )
         except BaseException:
             sock.close()
             raise
@@ -231,6 +238,16 @@ class ContainerCluster(DiskFaultCluster):
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""
         return {}
 
+    def _list_client_files(self) -> list[str]:
+        """Return what clients need beside libraries: the run's directory, their certificate, and the files of
+        `--client`. Debian keeps parts of Java in /etc."""
+        paths = [self._directory, *Path("/etc").glob("alternatives"), *Path("/etc").glob("java*")]
+        return [
+            *map(str, paths),
+            *filter(None, [self.endpoints.certificate, self.endpoints.key]),
+            *self.client_files,
+        ]
+
     def _start_client_container(self, at_node: str | None) -> AttachedStreams:
         """Start the container in which clients run.
 
@@ -249,7 +266,7 @@ class ContainerCluster(DiskFaultCluster):
         # Mounting the run's directory fails on a remote engine, whose /usr would be the wrong one.
         host["mounts"] = [
             {"Type": "bind", "Source": path, "Target": path, "ReadOnly": True}
-            for path in [*bundle.list_library_directories(), str(self._directory)]
+            for path in dict.fromkeys([*bundle.list_library_directories(), *self._list_client_files()])
         ]
         try:
             attached = self._start_and_attach(

@@ -18,7 +18,7 @@ import subprocess
 import sys
 import sysconfig
 import tarfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from pathlib import Path
 
@@ -172,6 +172,20 @@ def _find_libnftables() -> str:
     maps = Path("/proc/self/maps").read_text()
     file = next(line.split()[-1] for line in maps.splitlines() if "libnftables.so.1" in line)
     return os.path.join(os.path.dirname(file), "libnftables.so.1")  # the soname, a symlink to the mapped file
+
+
+def list_command_files(command: Sequence[str]) -> list[str]:
+    """Return the files and directories that a command probably needs, as absolute paths.
+
+    These are the installation of its program, and the directories of the files that its words name.
+    """
+    words = (part for word in command[1:] for part in word.split(os.pathsep))
+    paths = [Path(word).resolve().parent for word in words if os.path.isfile(word)]
+    if command and (program := shutil.which(command[0])) is not None:
+        directories = (Path(program).absolute().parent, Path(program).resolve().parent)
+        paths += [one.parent if one.name == "bin" else one for one in directories]
+    # These would hide the container's own files.
+    return sorted({str(path) for path in paths} - {"/", "/etc", "/dev", "/run"})
 
 
 def list_library_directories() -> list[str]:

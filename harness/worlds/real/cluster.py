@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import (
+    ASSERTIONS_VARIABLE,
     Exit,
     InjectionError,
     Link,
@@ -66,6 +67,14 @@ class RealCluster(ABC):
         self._speed = NORMAL_SPEED
         self._node_speeds: dict[str | None, ClusterTimeScale] = {}
         """The same speed, relative to the clock of each node's host."""
+        self._assertion_files: dict[str, list[str]] = {}
+        """If assertions are enabled, the file of each start of each node, relative to its home."""
+
+    @abstractmethod
+    def get_home_directory(self, node: str) -> str: ...
+
+    @abstractmethod
+    async def read(self, node: str, name: str) -> bytes: ...
 
     def get_log_path(self, node: str) -> Path:
         self._index[node]
@@ -76,6 +85,10 @@ class RealCluster(ABC):
     async def _start_process(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
+        if (files := self._assertion_files.get(node)) is not None:
+            # Some SDKs truncate their file. It is outside `data`, so that a power cut loses nothing.
+            files.append(f"assertions-{len(files) + 1}.jsonl")
+            env = {**env, ASSERTIONS_VARIABLE: f"{self.get_home_directory(node)}/{files[-1]}"}
         log = os.open(self.get_log_path(node), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
             await self._hosts[node].start(argv, env, log, user, self._intercepted_syscalls)
@@ -173,6 +186,18 @@ class RealCluster(ABC):
         self.exits.append(record)
         for callback in self._subscribers:
             callback(record)
+
+    # --- Assertions
+
+    def enable_assertions(self) -> None:
+        self._assertion_files = {node: [] for node in self.nodes}
+
+    async def read_assertion_output(self, node: str) -> Sequence[bytes]:
+        contents = []
+        for name in self._assertion_files[node]:
+            with suppress(FileNotFoundError):
+                contents.append(await self.read(node, name))
+        return contents
 
     # --- Faults at system calls
 

@@ -291,3 +291,15 @@ def test_an_untrusted_script_cannot_pass_its_own_text_to_the_adapter() -> None:
     step = ScriptStep(1.0, "start-maintenance", {"nodes": ["n1"], "condition": "made up"})
     with pytest.raises(TrustRequired, match="made up"):
         check_trust(msgspec.structs.replace(build(step), system="etcd"), Path("script.json"))
+
+
+def test_the_sample_of_version_4_keeps_its_compose_project_and_needs_trust(tmp_path: Path) -> None:
+    sample = SAMPLE.with_name("version-4.json")
+    (tmp_path / "copy.json").write_bytes(encode(read(sample)))
+    script = read(tmp_path / "copy.json")
+    assert script == read(sample)
+    record = script.build_test_record("docker")
+    assert (record.nodes, record.compose, record.adopted) == (["red", "green", "blue"], "compose.yaml", True)
+    assert (record.client, record.assertions) == (["node", "client.js"], True)
+    with pytest.raises(TrustRequired, match="chooses the nodes' software"):
+        check_trust(msgspec.structs.replace(script, system="etcd", client=None), sample)

@@ -1,0 +1,91 @@
+"""The option `--json`: a command prints one JSON object for programs, and its usual output to standard
+error."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store import Results
+    from splitbrain.harness.store.night import NightRecord
+
+FLAG = "--json"
+
+Document = dict[str, Any]
+
+
+def add_json_option(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        FLAG, action="store_true", help="print the results as JSON, and all other output to standard error"
+    )
+
+
+@contextmanager
+def collect_document(is_wanted: bool) -> Iterator[Document]:
+    """Yield a dict for the command to fill. If `is_wanted`, it becomes the block's only standard output."""
+    document: Document = {}
+    if not is_wanted:
+        yield document
+        return
+    import msgspec
+
+    sys.stdout.flush()
+    # Child processes print too, so the descriptor is redirected, and not only `sys.stdout`.
+    with os.fdopen(os.dup(1), "wb") as output:
+        os.dup2(2, 1)
+        try:
+            yield document
+        finally:
+            sys.stdout.flush()
+            os.dup2(output.fileno(), 1)
+            output.write(msgspec.json.format(msgspec.json.encode(document, enc_hook=str)) + b"\n")
+
+
+def add_results(document: Document, path: Path, results: Results) -> None:
+    """Add the results of one run or history file."""
+    import msgspec
+
+    from splitbrain.harness.store.signatures import list_failure_signatures
+
+    fields = msgspec.structs.asdict(results)
+    del fields["format"]
+    report = path / "report.html"
+    document.setdefault("runs", []).append(
+        {
+            "path": str(path),
+            "report": str(report) if report.is_file() else None,
+            "symptoms": list_failure_signatures(results),
+            **fields,
+        }
+    )
+
+
+def add_stored_run(document: Document, directory: Path) -> None:
+    """Add the results of a stored run, unless it has none."""
+    from splitbrain.harness import store
+
+    try:
+        add_results(document, directory, store.read_results(directory))
+    except (store.StoreError, FileNotFoundError):
+        return
+
+
+def add_night(document: Document, record: NightRecord, root: Path) -> None:
+    """Add the runs of a night or a hunt, and its entries that did not run."""
+    document["index"] = str(root / "index.html")
+    document.setdefault("runs", [])
+    for entry in record.entries:
+        for run in entry.runs:
+            if run.folder is not None:
+                add_stored_run(document, root / run.folder)
+        if entry.state != "done":
+            described = {
+                name: getattr(entry, name) for name in ("system", "workload", "nemesis", "state", "reason")
+            }
+            document.setdefault("unfinished", []).append(described)

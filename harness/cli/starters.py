@@ -1,0 +1,134 @@
+"""The commands that set a user up: `splitbrain init` and `splitbrain completion`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shlex
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from splitbrain.harness.cli._output import USAGE_ERROR, print_error, print_line
+from splitbrain.harness.terminal import make_printable
+
+_EXAMPLES = Path(__file__).with_name("examples")
+_TEST = "splitbrain test --system=store.toml --nemesis=partition"
+_BASH_WRAPPER = """
+_splitbrain() {
+  local words=() word
+  for word in "${COMP_WORDS[@]:0:COMP_CWORD}"; do [[ $word = = ]] || words+=("$word"); done
+  local COMP_WORDS=("${words[@]}" "${COMP_WORDS[COMP_CWORD]#=}") COMP_CWORD=${#words[@]}
+  _shtab_splitbrain
+}
+complete -o default -F _splitbrain splitbrain"""
+"""Bash splits `--name=value` into three words, and shtab would take the `=` for the value."""
+
+
+class _Route(NamedTuple):
+    files: Mapping[str, str]
+    """The example for each file that is written."""
+    needs: str
+    command: str
+
+
+_SERVER = {"server.js": "server.js"}
+ROUTES = {
+    "compose": _Route(
+        {**_SERVER, "Dockerfile": "Dockerfile", "compose.yaml": "compose.yaml", "store.toml": "compose.toml"},
+        "Docker with Compose",
+        _TEST,
+    ),
+    "command": _Route({**_SERVER, "store.toml": "command.toml"}, "Node.js 18", _TEST),
+    "client": _Route({**_SERVER, "client.js": "client.js", "store.toml": "client.toml"}, "Node.js 18", _TEST),
+    "pytest": _Route(
+        {**_SERVER, "store.toml": "command.toml", "test_store.py": "test_store.txt"},
+        "Node.js 18",
+        "pytest test_store.py",
+    ),
+}
+
+
+def add_init_command(commands: Any) -> None:
+    init = commands.add_parser(
+        "init",
+        help="write a working example to adapt to your system",
+        description="Write a small replicated store in Node.js, and the files that test it. No file is "
+        "overwritten.",
+    )
+    init.add_argument(
+        "route",
+        choices=ROUTES,
+        help="compose: a Compose file and HTTP requests; command: a command line and HTTP requests; client: "
+        "a client program; pytest: a scripted test",
+    )
+    init.add_argument(
+        "directory",
+        nargs="?",
+        type=Path,
+        default=Path(),
+        metavar="DIRECTORY",
+        help="where to write (default: here)",
+    )
+    init.set_defaults(run=_run_init_command)
+
+
+def _run_init_command(options: argparse.Namespace) -> int:
+    route, directory = ROUTES[options.route], options.directory
+    if taken := [name for name in route.files if os.path.lexists(directory / name)]:
+        return _report_error(
+            f"{directory / taken[0]} exists; name a new directory: splitbrain init {options.route} example"
+        )
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, example in route.files.items():
+            (directory / name).write_bytes((_EXAMPLES / example).read_bytes())
+    except OSError as error:
+        return _report_error(f"{error.filename or directory}: {error.strerror}")
+    enter = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
+    print_line(f"Wrote {', '.join(route.files)}. With {route.needs}, run:\n")
+    print_line(make_printable(f"    {enter}{route.command}"))
+    return 0
+
+
+def _report_error(message: str) -> int:
+    print_error(make_printable(f"splitbrain init: {message}"))
+    return USAGE_ERROR
+
+
+def add_completion_command(commands: Any, parser: argparse.ArgumentParser) -> None:
+    completion = commands.add_parser(
+        "completion",
+        help="print a shell's completion script",
+        description='Print a script that completes commands and options. For bash, add `eval "$(splitbrain '
+        'completion bash)"` to ~/.bashrc. For zsh, save it as `_splitbrain` in a directory of $fpath.',
+    )
+    completion.add_argument("shell", choices=("bash", "zsh", "tcsh"), help="the shell")
+    completion.set_defaults(run=partial(_run_completion_command, parser, commands))
+
+
+def _run_completion_command(
+    parser: argparse.ArgumentParser, commands: Any, options: argparse.Namespace
+) -> int:
+    import shtab
+
+    from splitbrain import workloads
+    from splitbrain.harness import registry
+    from splitbrain.harness.faults.kinds import KINDS
+
+    names = {
+        "--world": list(registry.WORLDS),
+        "--system": list(registry.SYSTEMS),
+        "--workload": [*workloads.get_workload_class_paths(), "all"],
+        "--nemesis": [*KINDS, "none", "all", "swarm"],
+    }
+    for command in commands.choices.values():
+        for action in command._actions:
+            flag = next(iter(action.option_strings), "")
+            if flag in names:
+                action.choices = names[flag]
+            elif action.type is Path or action.metavar in ("FILE", "STORE", "IMAGE"):
+                action.complete = shtab.FILE
+    print_line(shtab.complete(parser, options.shell) + _BASH_WRAPPER * (options.shell == "bash"))
+    return 0

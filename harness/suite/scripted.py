@@ -1,0 +1,156 @@
+"""Connects a scripted test to pytest: its options, its outcome and its report."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from splitbrain.harness import assembly, execution, registry, store
+from splitbrain.harness.options import (
+    IN_MEMORY,
+    SIMULATED_WORLD,
+    TABLE,
+    Options,
+    WrongOption,
+    get_option_value,
+    parse_options,
+    rerun,
+    resolve,
+    validate,
+)
+from splitbrain.harness.scripted.cluster import ScriptedCluster
+from splitbrain.harness.scripted.session import TIME_LIMIT_SECONDS, RunEnded, Session
+from splitbrain.harness.suite.run import explain_failure, record_outcome
+from splitbrain.harness.systems.described import is_system_file
+from splitbrain.workloads import IDLE
+
+MARKER = "splitbrain"
+
+_WITHOUT_ADAPTER = "splitbrain.harness.systems.described.system:DescribedSystem"
+_OF_SCHEDULES = (
+    "nemesis",
+    "interval",
+    "fault-duration",
+    "moment",
+    "upgrade-to",
+    "speed",
+    "stop-on-violation",
+)
+"""The options that a scripted test has no use for. Other tests of the session may."""
+_OF_SESSIONS = ("nightly", "plan", "budget")
+_FAILURE_MAX = 2000
+
+
+class ScriptedTestRun:
+    """The run behind one use of the `cluster` fixture."""
+
+    def __init__(self, item: pytest.Item) -> None:
+        """Start the cluster. The test fails with one message if that is impossible."""
+        self._item = item
+        self._has_finished = False
+        try:
+            self._session = _prepare_session(item)
+        except (WrongOption, registry.UnknownName) as error:
+            raise pytest.fail.Exception(f"splitbrain: {error}", pytrace=False) from None
+        self.cluster = ScriptedCluster(self._session)
+        try:
+            self._session.start()
+        except RunEnded:
+            failure = self.finish(None)
+        except (execution.MissingDependency, store.StoreError) as error:
+            failure = f"splitbrain: {error}"
+        else:
+            return
+        pytest.fail(failure or "the run ended before the test began", pytrace=False)
+
+    def finish(self, error: BaseException | None) -> str | None:
+        """End the run, and return a message if it has failed. `error` is what the test has raised.
+
+        Only the first call has an effect.
+        """
+        if self._has_finished:
+            return None
+        self._has_finished = True
+        directory, results = self._session.finish(_describe_outcome(error))
+        record_outcome(self._item.user_properties, self._session.record.name, directory, results)
+        return (
+            None
+            if results.outcome in store.KEPT
+            else explain_failure(self._session.record, directory, results)
+        )
+
+
+def _describe_outcome(error: BaseException | None) -> dict[str, str | None]:
+    """Return the value of `script-end`. Only a failed assertion is evidence against the system."""
+    if error is None:
+        return {"failure": None}
+    if isinstance(error, AssertionError | pytest.fail.Exception):
+        text = re.sub(r"\x1b\[[\d;]*m", "", str(error))
+        return {"failure": text[:_FAILURE_MAX] or "an assertion failed"}
+    return {"unfinished": f"{type(error).__name__}: {error}"[:_FAILURE_MAX]}
+
+
+def _prepare_session(item: pytest.Item) -> Session:
+    """Raises WrongOption or UnknownName."""
+    options = _merge_options(item)
+    why_simulated = resolve.choose_world(options)
+    if (world_name := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
+        raise WrongOption(
+            f"a scripted test needs real processes: {why_simulated or f'leave out --world={world_name}'}"
+        )
+    validate.validate_options(options)
+    workload = get_option_value(options, "workload") or IDLE
+    record = resolve.build_test_record(options, workload, "none")
+    if (why := assembly.explain_missing_promise(assembly.build_test(record))) is not None:
+        raise WrongOption(f"workload={workload}: {why}")
+    given = [word for word in getattr(item.config.option, rerun.GIVEN) if not word.startswith("--store=")]
+    name = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
+    record = msgspec.structs.replace(
+        record,
+        name=re.sub(r"[^\w.-]+", "-", item.name).strip("-")[:100],
+        time_limit=get_option_value(options, "time-limit") or TIME_LIMIT_SECONDS,
+        command=[*rerun.reconstruct_pytest_command([name], load_plugin=False), *given],
+    )
+    return Session(record, resolve.build_world(options), Path(get_option_value(options, "store")), sys.stdout)
+
+
+def _merge_options(item: pytest.Item) -> Options:
+    """Return the options of the test's markers, overridden by those of the command line."""
+    marked: dict[str, Any] = {}
+    for marker in reversed(list(item.iter_markers(MARKER))):
+        if marker.args:
+            raise WrongOption(f'the marker takes keywords, as in @pytest.mark.{MARKER}(system="etcd")')
+        marked |= {name.replace("_", "-"): value for name, value in marker.kwargs.items()}
+    words = [
+        word for name, value in marked.items() for word in _format_keyword(name, value, item.path.parent)
+    ]
+    if "compose" in marked or get_option_value(item.config.option, "compose"):
+        words.insert(0, f"--system={_WITHOUT_ADAPTER}")
+    # The session's workloads and faults are for its other tests.
+    ignored = tuple(f"--{name}" for name in ("workload", "time-limit", *_OF_SCHEDULES, *_OF_SESSIONS))
+    given = getattr(item.config.option, rerun.GIVEN)
+    return parse_options([*words, *(word for word in given if not word.startswith(ignored))])
+
+
+def _format_keyword(name: str, value: Any, directory: Path) -> list[str]:
+    """Return the command-line words for one keyword of the marker. Its files are relative to `directory`."""
+    options = {option.name: option for option in TABLE if option.name not in (*_OF_SCHEDULES, *_OF_SESSIONS)}
+    if name not in options:
+        raise WrongOption(
+            f"the marker has no keyword {name!r}; there are {', '.join(options).replace('-', '_')}"
+        )
+    if name == "compose" or (name == "system" and is_system_file(str(value))):
+        value = os.path.relpath(directory / value)
+    if isinstance(value, dict):
+        value = [f"{key}={one}" for key, one in value.items()]
+    if options[name].kind == "repeated" and isinstance(value, str):
+        value = [value]
+    elif options[name].kind == "value" and isinstance(value, list | tuple):
+        value = ",".join(map(str, value))
+    return options[name].format_arguments(value)

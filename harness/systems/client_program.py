@@ -1,0 +1,318 @@
+"""Clients in any language: a program that exchanges JSON lines with the harness (`--client`).
+
+docs/reference/client-protocol.md describes the protocol. The functions and their arguments are those of
+`harness.systems.clients`.
+
+Rules
+-----
+1. One process serves all of a run's clients. A process for each would restart after every timeout.
+2. It runs inside the cluster's network, so that its library can follow the addresses that nodes advertise.
+3. A program that exits, prints anything but a response or stops answering is broken. That ends the run
+   without a verdict, and is never blamed on the system.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import itertools
+import json
+import select
+import shlex
+import subprocess
+import tempfile
+import time
+import typing
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+from splitbrain.harness.systems import clients
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.guarded import start_guarded
+
+GREETING_SECONDS = 20.0
+SILENCE_SECONDS = 10.0
+"""How long a program may leave a `ping` unanswered."""
+
+_PING_SECONDS = 1.0
+_LINE_BYTES_MAX = 64 << 20
+_SHOWN_MAX = 80
+_TYPES = ("ok", "fail", "info")
+_GREETING = '{"functions": ["read", "write"]}'
+
+
+@cache
+def list_functions() -> Mapping[str, Callable[..., Any]]:
+    """Return the methods of all client protocols that a program may offer, by name."""
+    protocols = [one for one in vars(clients).values() if getattr(one, "_is_protocol", False)]
+    return {
+        name: method
+        for protocol in protocols
+        for name, method in vars(protocol).items()
+        if inspect.iscoroutinefunction(method) and name != "close"
+    }
+
+
+def _parse_greeting(line: bytes) -> list[str]:
+    """Return the functions that a program's first line lists. Raises ValueError, with the end of a
+    sentence."""
+    try:
+        functions = json.loads(line)["functions"]
+    except (ValueError, TypeError, KeyError, RecursionError):
+        functions = None
+    if not isinstance(functions, list) or not all(isinstance(name, str) for name in functions):
+        raise ValueError(
+            f"began with {_quote(line)} instead of a line like {_GREETING}; log to standard error"
+        )
+    if unknown := [name for name in functions if name not in list_functions()]:
+        raise ValueError(
+            f"offers the function {unknown[0]!r}, which no workload calls (docs/reference/workloads.md)"
+        )
+    return functions
+
+
+def _quote(line: bytes) -> str:
+    return repr(line.decode(errors="replace").strip()[:_SHOWN_MAX])
+
+
+def _describe_program(command: Sequence[str]) -> str:
+    return f"the client `{shlex.join(command)}`"
+
+
+_SILENT = (
+    f"did not print a line like {_GREETING} within {GREETING_SECONDS:g} s; print it first, and "
+    "flush each line"
+)
+
+
+@cache
+def find_program_problem(command: tuple[str, ...]) -> str | None:
+    """Start the program on this machine, and return why its greeting is wrong, or None. It gets no
+    request."""
+    name = _describe_program(command)
+    try:
+        with (
+            tempfile.TemporaryFile() as errors,
+            start_guarded(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, bufsize=0
+            ) as process,
+        ):
+            assert process.stdout is not None
+            line, deadline = b"", time.monotonic() + GREETING_SECONDS
+            while b"\n" not in line and len(line) < 1 << 16:
+                if not select.select([process.stdout], [], [], max(0.0, deadline - time.monotonic()))[0]:
+                    return f"{name} {_SILENT}"
+                if not (more := process.stdout.read(4096)):
+                    break
+                line += more
+            if not line:
+                errors.seek(0)
+                lines = errors.read().decode(errors="replace").strip().splitlines()[-10:]
+                return f"{name} ended without output" + "".join(f"\n  client| {one[:400]}" for one in lines)
+            _parse_greeting(line.partition(b"\n")[0])
+    except OSError as error:
+        return f"{name} cannot be started: {error.strerror}"
+    except ValueError as error:
+        return f"{name} {error}"
+    return None
+
+
+# --- In the harness's process
+
+
+async def open_client(command: Sequence[str], cluster: Cluster, node: str) -> Any:
+    """Return a client of the node that has a method for each of the program's functions. Raises
+    SetupError."""
+    session = await cluster.create_client_in_network(_Session, tuple(command))
+    try:
+        greeting = await session.await_greeting()
+    except BaseException:
+        await session.close()
+        raise
+    if "broken" in greeting:
+        raise SetupError(greeting["broken"])
+    return ProgramClient(_describe_program(command), session, greeting["functions"], cluster, node)
+
+
+class ProgramClient:
+    """A client of one node, whose operations the program performs."""
+
+    def __init__(
+        self, name: str, session: Any, functions: Sequence[str], cluster: Cluster, node: str
+    ) -> None:
+        self._name = name
+        self._session = session
+        self._cluster = cluster
+        self._node = node
+        for function in functions:
+            setattr(self, function, self._make_method(function))
+
+    async def close(self) -> None:
+        await self._session.close()
+
+    def _make_method(self, function: str) -> Callable[..., Awaitable[Any]]:
+        async def perform(*arguments: Any, **keywords: Any) -> Any:
+            signature, _ = _inspect_function(function)
+            _, *named = signature.bind(None, *arguments, **keywords).arguments.items()
+            target = {"node": self._node, "address": self._cluster.address(self._node)}
+            return self._convert_response(
+                function, await self._session.send(target, {"f": function, **dict(named)})
+            )
+
+        return perform
+
+    def _convert_response(self, function: str, response: Mapping[str, Any]) -> Any:
+        import msgspec  # the clients' process imports this module too, and may lack the package
+
+        if "broken" in response:
+            raise SetupError(response["broken"])
+        if response["type"] == "fail":
+            raise Refused(str(response.get("error") or "refused"))
+        if response["type"] == "info":
+            raise Indeterminate(str(response.get("error") or "indeterminate"), received=response.get("value"))
+        if (kind := _inspect_function(function)[1]) is type(None):
+            return None
+        try:
+            return msgspec.convert(response.get("value"), kind)
+        except msgspec.ValidationError as error:
+            raise SetupError(f"{self._name} returned a wrong `value` for {function}: {error}") from error
+
+
+@cache
+def _inspect_function(name: str) -> tuple[inspect.Signature, Any]:
+    """Return the signature of a client method, and the type of its result."""
+    from splitbrain.harness.history import VersionedValue
+
+    method = list_functions()[name]
+    return inspect.signature(method), typing.get_type_hints(
+        method, localns={"VersionedValue": VersionedValue}
+    )["return"]
+
+
+# --- In the clients' process, inside the cluster's network
+
+
+class _Program:
+    """The running program. After `broken` is set, every request gets that message."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        loop = asyncio.get_running_loop()
+        self.greeting: asyncio.Future[Mapping[str, Any]] = loop.create_future()
+        self.client_numbers = itertools.count(1)
+        self._command = command
+        self._last_id = 0
+        self._last_target: Mapping[str, Any] | None = None
+        self._pending: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
+        self._broken: Mapping[str, Any] | None = None
+        self._process: asyncio.subprocess.Process | None = None
+        self._tasks = [loop.create_task(self._serve()), loop.create_task(self._ping())]
+
+    def notify(self, target: Mapping[str, Any], fields: Mapping[str, Any]) -> int:
+        """Write a request, and return its id."""
+        self._last_id, self._last_target = self._last_id + 1, target
+        if self._broken is None and self._process is not None and self._process.stdin is not None:
+            self._process.stdin.write(json.dumps({"id": self._last_id, **target, **fields}).encode() + b"\n")
+        return self._last_id
+
+    async def send(self, target: Mapping[str, Any], fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Write a request, and return its response."""
+        if self._broken is not None:
+            return self._broken
+        number = self.notify(target, fields)
+        self._pending[number] = asyncio.get_running_loop().create_future()
+        try:
+            return await self._pending[number]
+        finally:
+            del self._pending[number]
+
+    async def _serve(self) -> None:
+        try:
+            self._process = process = await asyncio.create_subprocess_exec(
+                *self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, limit=_LINE_BYTES_MAX
+            )
+            assert process.stdout is not None
+            if line := await asyncio.wait_for(process.stdout.readline(), GREETING_SECONDS):
+                self.greeting.set_result({"functions": _parse_greeting(line)})
+            while line := await process.stdout.readline():
+                self._deliver(line)
+            self._give_up(f"has exited with status {await process.wait()}; see nodes/clients.log")
+        except TimeoutError:
+            self._give_up(_SILENT)
+        except OSError as error:
+            self._give_up(f"cannot be started in the cluster's network: {error.strerror}")
+        except ValueError as error:
+            self._give_up(str(error))
+        finally:
+            await self._end_process()
+
+    async def _end_process(self) -> None:
+        if (process := self._process) is not None and process.stdin is not None:
+            process.stdin.close()
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.communicate()
+
+    def _deliver(self, line: bytes) -> None:
+        try:
+            response = json.loads(line)
+            number = response["id"]
+            is_valid = (
+                isinstance(number, int | float) and 0 < number <= self._last_id and response["type"] in _TYPES
+            )
+        except (ValueError, TypeError, KeyError, RecursionError):
+            is_valid = False
+        if not is_valid:
+            raise ValueError(
+                f"printed {_quote(line)} instead of a response with a request's `id` and the `type` "
+                "ok, fail or "
+                "info; log to standard error"
+            )
+        if (waiting := self._pending.get(number)) is not None and not waiting.done():
+            waiting.set_result({key: response[key] for key in ("type", "value", "error") if key in response})
+
+    async def _ping(self) -> None:
+        while self._broken is None:
+            await asyncio.sleep(_PING_SECONDS)
+            if self._last_target is not None:
+                try:
+                    await asyncio.wait_for(self.send(self._last_target, {"f": "ping"}), SILENCE_SECONDS)
+                except TimeoutError:
+                    self._give_up(
+                        f"has not answered a ping for {SILENCE_SECONDS:g} s; handle requests "
+                        "concurrently, answer "
+                        "unknown functions with `info`, and flush each line"
+                    )
+
+    def _give_up(self, why: str) -> None:
+        self._broken = self._broken or {"broken": f"{_describe_program(self._command)} {why}"}
+        for waiting in (self.greeting, *self._pending.values()):
+            if not waiting.done():
+                waiting.set_result(self._broken)
+
+
+@cache
+def _start_program(command: tuple[str, ...]) -> _Program:
+    return _Program(command)
+
+
+class _Session:
+    """One client's share of the program."""
+
+    def __init__(self, command: tuple[str, ...]) -> None:
+        self._program = _start_program(command)
+        self._number = next(self._program.client_numbers)
+        self._target: Mapping[str, Any] | None = None
+
+    async def await_greeting(self) -> Mapping[str, Any]:
+        return await asyncio.shield(self._program.greeting)
+
+    async def send(self, target: Mapping[str, Any], fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        self._target = {"client": self._number, **target}
+        return await self._program.send(self._target, fields)
+
+    async def close(self) -> None:
+        if self._target is not None:
+            self._program.notify(self._target, {"f": "close"})

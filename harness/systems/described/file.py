@@ -1,0 +1,405 @@
+"""The format of a system file. Reading one validates all of it, so that no mistake shows first in a run."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Annotated, Any, Literal, TypeVar
+
+import msgspec
+
+from splitbrain.harness import limits
+from splitbrain.harness.durations import convert_to_seconds
+from splitbrain.harness.systems import Exemption, Promise
+from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
+
+_Table = TypeVar("_Table", bound=msgspec.Struct)
+
+PLACEHOLDER = re.compile(r"\{(env:)?([A-Za-z_][\w-]*)(\|\w+)?\}")
+"""`{name}`, `{name|base64}` or `{env:NAME}`. JSON's own braces are followed by a quote or a space."""
+
+ARGUMENTS: Mapping[str, Sequence[str]] = {
+    "read": ("key",),
+    "write": ("key", "value"),
+    "cas": ("key", "old", "new"),
+    "create": ("key", "new"),
+    "delete": ("key",),
+    "scan": ("prefix",),
+    "add": ("key", "amount"),
+    "read_counter_value": ("key",),
+    "generate_unique_id": ("name",),
+    "enqueue": ("queue", "element"),
+    "dequeue": ("queue",),
+    "execute_one_shot_transaction": ("micros",),
+}
+"""The requests that `[http]` may have, with their placeholders. `create` is a `cas` of a missing key."""
+
+REQUESTS_BY_WORKLOAD: Mapping[str, Sequence[str]] = {
+    "register": ("read", "write"),
+    "set": ("write", "scan"),
+    "counter": ("add", "read_counter_value"),
+    "ids": ("generate_unique_id",),
+    "queue": ("enqueue", "dequeue"),
+    "append": ("execute_one_shot_transaction",),
+    "wr": ("execute_one_shot_transaction",),
+}
+
+COMMAND_PLACEHOLDERS = ("node", "number", "address", "port", "data", "nodes", "addresses", "first")
+
+Meaning = Literal["ok", "missing", "mismatch", "fail", "redirect"]
+_Responses = int | str | list[int | str]
+_Text = str | int | float | bool
+_Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
+_Count = Annotated[int, msgspec.Meta(ge=1)]
+_Fault = Literal["crash", "power cut"]
+
+_OK_STATUSES = (200, 201, 204)
+_ONLY_FOR: Mapping[str, Sequence[str]] = {
+    "missing": ("read", "delete", "scan", "read_counter_value", "dequeue"),
+    "mismatch": ("cas", "create"),
+}
+_OPTIONAL_ARGUMENTS = {"generate_unique_id": "name", "add": "amount"}
+"""Counters only ever add 1, and a system may have a single generator."""
+
+
+class InvalidSystemFile(Exception):
+    """A system file has a mistake. The message names the file, the key and the remedy."""
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    name: str | None = None
+    command: str | None = None
+    image: str | None = None
+    nodes: _Count = 3
+    compose: str | None = None
+    services: list[str] | None = None
+    port: _Port | None = None
+    tls: bool | list[str] = False
+    client: str | None = None
+    assertions: bool = False
+    promises: list[str] | dict[str, Any] = []
+    failover: str | float = "4s"
+    recovery: str | float = "20s"
+    http: dict[str, Any] = {}
+    leader: dict[str, Any] | None = None
+    maintenance: dict[str, Any] = {}
+    settings: dict[str, Any] = {}
+    hunt: dict[str, Any] = {}
+
+
+class _SharedRules(msgspec.Struct, forbid_unknown_fields=True):
+    fail: _Responses = []
+    redirect: _Responses = []
+    headers: dict[str, str] = {}
+    via: str | None = None
+
+
+class _Request(msgspec.Struct, forbid_unknown_fields=True):
+    request: str
+    body: str = ""
+    headers: dict[str, str] = {}
+    ok: _Responses | None = None
+    missing: _Responses = []
+    mismatch: _Responses = []
+    fail: _Responses = []
+    redirect: _Responses = []
+    value: str | None = None
+    decode: list[Literal["base64", "json"]] = []
+    equals: _Text | None = None
+
+
+class _Promise(msgspec.Struct, forbid_unknown_fields=True):
+    model: str | None = None
+    sentence: str | None = None
+    staleness: str | float | None = None
+    unless: _Fault | None = None
+
+
+class HuntTable(msgspec.Struct, forbid_unknown_fields=True):
+    """The `[hunt]` table. Its keys are those of `SearchSpace`."""
+
+    nodes: list[_Count] = []
+    events: dict[str, str] = {}
+    moments: dict[str, str] = {}
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """The meaning of the responses that have a status, and a text in their body."""
+
+    status: int
+    text: str
+    meaning: Meaning
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One row of the table of requests. `path`, `body` and `headers` still have their placeholders."""
+
+    place: str
+    """Where the file has it, such as "store.toml: http.read"."""
+    method: str
+    path: str
+    body: str
+    headers: Mapping[str, str]
+    rules: Sequence[Rule]
+    """The first rule that matches a response applies."""
+    value: str | None
+    """The dotted path to the value in the JSON response. None stands for the whole body."""
+    decode: Sequence[str]
+    equals: _Text | None
+
+
+@dataclass(frozen=True)
+class Description:
+    """The validated contents of a system file."""
+
+    file: str = ""
+    name: str = "compose"
+    command: Sequence[str] | None = None
+    nodes: int = 3
+    port: int | None = None
+    via: str | None = None
+    promises: Mapping[str, Promise] = field(default_factory=dict)
+    failover_seconds: float = 4.0
+    recovery_seconds: float = 20.0
+    requests: Mapping[str, Request] = field(default_factory=dict)
+    leader: Request | None = None
+    maintenance: Mapping[str, Request] = field(default_factory=dict)
+    settings: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The values of each setting. The first is the default."""
+    hunt: HuntTable = field(default_factory=HuntTable)
+    options: Mapping[str, Any] = field(default_factory=dict)
+    """The run options that the file implies, such as `compose`, by name."""
+
+
+def read_description(file: str) -> Description:
+    """Read and validate a system file. Raises InvalidSystemFile."""
+    try:
+        text = read_text(Path(file), limits.PLAN_SIZE)
+        content = parse_toml(text, file, "a system file is TOML; give a Compose file as --compose")
+    except OSError as error:
+        raise InvalidSystemFile(f"{file}: {error.strerror}; `splitbrain init` writes an example") from error
+    except (InvalidToml, UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
+        raise InvalidSystemFile(str(error)) from error
+    return _Reader(file).read(content)
+
+
+class _Reader:
+    """Converts the TOML of one file. Relative paths in it start at the file's directory."""
+
+    def __init__(self, file: str) -> None:
+        self._file = file
+        self._directory = os.path.dirname(file)
+
+    def read(self, content: dict[str, Any]) -> Description:
+        top = self._convert(content, _File, "")
+        is_request = {key: isinstance(item, dict) and key != "headers" for key, item in top.http.items()}
+        known = (*ARGUMENTS, *_SharedRules.__struct_fields__)
+        self._check_keys(top.http, known, "http.")
+        for key in (key for key in top.http if key in ARGUMENTS and not is_request[key]):
+            raise self._fail(f"http.{key}", 'must be a table, as in { request = "GET /keys/{key}" }')
+        shared = self._convert(
+            {k: v for k, v in top.http.items() if not is_request[k]}, _SharedRules, "http."
+        )
+        requests = {
+            key: self._read_request(top.http[key], "http.", key, shared)
+            for key in top.http
+            if is_request[key]
+        }
+        settings = {
+            name: self._read_values(values, f"settings.{name}") for name, values in top.settings.items()
+        }
+        description = Description(
+            file=self._file,
+            name=top.name or Path(self._file).stem,
+            command=None if top.command is None else self._read_command(top, settings),
+            nodes=top.nodes,
+            port=top.port,
+            via=shared.via,
+            promises=self._read_promises(top.promises),
+            failover_seconds=self._read_seconds(top.failover, "failover"),
+            recovery_seconds=self._read_seconds(top.recovery, "recovery"),
+            requests=requests,
+            leader=None if top.leader is None else self._read_request(top.leader, "", "leader", shared),
+            maintenance={
+                key: self._read_request(table, "maintenance.", key, shared)
+                for key, table in top.maintenance.items()
+            },
+            settings=settings,
+            hunt=self._convert(top.hunt, HuntTable, "hunt."),
+            options=self._list_options(top),
+        )
+        if top.port is None and (requests or top.leader or top.maintenance):
+            raise self._fail(
+                "port", "HTTP requests need the port on which the nodes listen, as in port = 8080"
+            )
+        return description
+
+    def _fail(self, key: str, why: str) -> InvalidSystemFile:
+        return InvalidSystemFile(f"{self._file}: {key}: {why}")
+
+    def _check_keys(self, keys: Iterable[str], known: Sequence[str], prefix: str) -> None:
+        for key in keys:
+            if key not in known:
+                near = get_close_matches(key, known, 1)
+                remedy = f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"
+                if prefix and key in _File.__struct_fields__:
+                    remedy = "move it above the first [table]"
+                raise self._fail(prefix + key, f"no such key; {remedy}")
+
+    def _convert(self, table: object, kind: type[_Table], prefix: str) -> _Table:
+        if not isinstance(table, dict):
+            raise self._fail(prefix.rstrip("."), "must be a table")
+        self._check_keys(table, kind.__struct_fields__, prefix)
+        try:
+            return msgspec.convert(table, kind)
+        except msgspec.ValidationError as error:
+            why, _, path = str(error).partition(" - at `$.")
+            why = why.replace("Object missing required field", "it needs").replace(" | null", "")
+            why = why.replace("object", "table").replace("array", "list")
+            raise self._fail((prefix + path.rstrip("`")).rstrip("."), why[0].lower() + why[1:]) from error
+
+    def _read_seconds(self, text: object, key: str) -> float:
+        if (seconds := convert_to_seconds(text)) is None:
+            raise self._fail(key, f'must be a time like "20s", not {text!r}')
+        return seconds
+
+    def _read_values(self, values: object, key: str) -> list[str]:
+        listed = values if isinstance(values, list) else [values]
+        if not listed or not all(isinstance(one, _Text) for one in listed):
+            raise self._fail(key, "must be a list of values, with the default first")
+        return [format_value(one) for one in listed]
+
+    def _read_promises(self, given: list[str] | dict[str, Any]) -> dict[str, Promise]:
+        promises = {}
+        for name, table in (given if isinstance(given, dict) else {name: {} for name in given}).items():
+            one = self._convert(
+                {"model": table} if isinstance(table, str) else table, _Promise, f"promises.{name}."
+            )
+            staleness = one.staleness
+            promises[name] = Promise(
+                one.sentence or f"The workload {name} holds under {one.model or 'its strictest model'}",
+                source=os.path.basename(self._file),
+                model=one.model,
+                staleness=None
+                if staleness is None
+                else self._read_seconds(staleness, f"promises.{name}.staleness"),
+                unless=(Exemption(one.unless),) if one.unless else (),
+            )
+        return promises
+
+    def _read_command(self, top: _File, settings: Collection[str]) -> list[str]:
+        assert top.command is not None
+        self._check_placeholders(top.command, (*COMMAND_PLACEHOLDERS, *settings), "command")
+        used = {match[2] for match in PLACEHOLDER.finditer(top.command)}
+        for name in (name for name in settings if name not in used):
+            raise self._fail(f"settings.{name}", f"it would have no effect; use {{{name}}} in `command`")
+        if "port" in used and top.port is None:
+            raise self._fail("command", "it uses {port}, so the file needs a `port`")
+        return self._split_command(top.command, "command", is_local=top.image is None)
+
+    def _split_command(self, text: str, key: str, *, is_local: bool = True) -> list[str]:
+        """Split a command into words. It runs in another directory, so the names of files become absolute."""
+        try:
+            words = shlex.split(text)
+        except ValueError as error:
+            raise self._fail(key, str(error).lower()) from error
+        if not words:
+            raise self._fail(key, "it is empty")
+        paths = [os.path.abspath(os.path.join(self._directory, word)) for word in words]
+        return [
+            path if is_local and os.path.isfile(path) and (number or os.sep in word) else word
+            for number, (word, path) in enumerate(zip(words, paths, strict=True))
+        ]
+
+    def _list_options(self, top: _File) -> dict[str, Any]:
+        def locate(path: str) -> str:
+            return os.path.normpath(os.path.join(self._directory, path))
+
+        if top.image is not None and top.command is None:
+            raise self._fail("image", "it needs a `command` to run in it")
+        if top.command is not None and top.compose is not None:
+            raise self._fail("compose", "the nodes come from either `command` or `compose`; remove one")
+        options = {
+            "compose": top.compose and locate(top.compose),
+            "services": top.services and ",".join(top.services),
+            "image": top.image and (locate(top.image) if os.path.exists(locate(top.image)) else top.image),
+            "tls": ",".join(map(locate, top.tls)) if isinstance(top.tls, list) else top.tls and "on",
+            "client": top.client and shlex.join(self._split_command(top.client, "client")),
+            "assertions": top.assertions,
+        }
+        return {name: value for name, value in options.items() if value}
+
+    # --- Requests
+
+    def _read_request(self, table: object, prefix: str, name: str, shared: _SharedRules) -> Request:
+        key, is_operation = prefix + name, prefix == "http."
+        given = self._convert(table, _Request, f"{key}.")
+        line = re.fullmatch(r"\s*([A-Z]+) +(/[!-~]*)\s*", given.request)
+        if line is None:
+            raise self._fail(f"{key}.request", 'must be a method and a path, as in "GET /keys/{key}"')
+        headers = {**shared.headers, **given.headers}
+        if not all(f"{header}{text}".isprintable() for header, text in headers.items()):
+            raise self._fail(f"{key}.headers", "a header has a control character")
+        arguments = ARGUMENTS[name] if is_operation else ()
+        texts = " ".join([line[2], given.body, *headers.values()])
+        self._check_placeholders(texts, (*arguments, "node"), key)
+        used = {match[2] for match in PLACEHOLDER.finditer(texts)} | {_OPTIONAL_ARGUMENTS.get(name)}
+        for argument in (one for one in arguments if one not in used):
+            raise self._fail(key, f"its request, body or headers must have {{{argument}}}")
+        for meaning, names in _ONLY_FOR.items():
+            if getattr(given, meaning) and not (is_operation and name in names):
+                raise self._fail(f"{key}.{meaning}", f"it is only for {', '.join(names)}")
+        if given.equals is not None and key != "leader":
+            raise self._fail(f"{key}.equals", "it is only for [leader]")
+        return Request(
+            f"{self._file}: {key}",
+            line[1],
+            line[2],
+            given.body,
+            headers,
+            self._read_rules(given, shared, key),
+            given.value,
+            given.decode,
+            given.equals,
+        )
+
+    def _read_rules(self, given: _Request, shared: _SharedRules, key: str) -> list[Rule]:
+        own = self._parse_rules(given, ("ok", "missing", "mismatch", "fail", "redirect"), key)
+        usual = [Rule(status, "", "ok") for status in _OK_STATUSES if given.ok is None]
+        rules = [*own, *self._parse_rules(shared, ("fail", "redirect"), "http"), *usual]
+        return sorted(rules, key=lambda rule: not rule.text)
+
+    def _parse_rules(self, table: object, meanings: Sequence[Meaning], key: str) -> list[Rule]:
+        rules: dict[tuple[int, str], Rule] = {}
+        for meaning in meanings:
+            listed = getattr(table, meaning)
+            for response in listed if isinstance(listed, list) else [] if listed is None else [listed]:
+                match = re.fullmatch(r"([2-5][0-9][0-9])(?: (.+))?", str(response))
+                if match is None:
+                    remedy = 'give a status, or a status and a part of the body, as in "503 no leader"'
+                    raise self._fail(f"{key}.{meaning}", f"{response!r} is no response; {remedy}")
+                rule = Rule(int(match[1]), match[2] or "", meaning)
+                if (earlier := rules.setdefault((rule.status, rule.text), rule)) != rule:
+                    raise self._fail(key, f"{response} cannot mean both {earlier.meaning} and {meaning}")
+        return list(rules.values())
+
+    def _check_placeholders(self, text: str, known: Sequence[str], key: str) -> None:
+        for match in PLACEHOLDER.finditer(text):
+            if match[1] and match[2] not in os.environ:
+                raise self._fail(key, f"the environment has no variable {match[2]}")
+            if not match[1] and match[2] not in known:
+                raise self._fail(key, f"no placeholder {match[0]}; there are {', '.join(known)}")
+            if match[3] not in (None, "|base64"):
+                raise self._fail(key, f"{match[0]}: the only filter is |base64")
+
+
+def format_value(value: object) -> str:
+    """Return a text unchanged, and any other value as JSON."""
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()

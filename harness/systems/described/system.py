@@ -1,0 +1,196 @@
+"""The adapter that a system file describes."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import shutil
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from splitbrain.harness.systems import Options, Promise, System, await_nodes, client_program
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.described import round_trip
+from splitbrain.harness.systems.described.file import (
+    REQUESTS_BY_WORKLOAD,
+    Description,
+    Request,
+    format_value,
+    read_description,
+)
+from splitbrain.harness.systems.described.http import TableClient, fill_placeholders, find_named_node
+from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.worlds import Cluster, SetupError
+
+_LOOKUP_SECONDS = 0.5
+"""The timeout for asking a node about the leader. A paused node would otherwise delay every fault."""
+_MAINTENANCE_SECONDS = 20.0
+
+
+def create_system_from_file(file: str) -> DescribedSystem:
+    """Return the adapter for a system file. Raises InvalidSystemFile."""
+    description = read_description(file)
+    # The harness tells an adapter's abilities from its class.
+    abilities = [_WithLeader] * (description.leader is not None) + [_WithMaintenance] * bool(
+        description.maintenance
+    )
+    system: DescribedSystem = type(DescribedSystem.__name__, (*abilities, DescribedSystem), {})(description)
+    return system
+
+
+class DescribedSystem(System):
+    """A system that a file describes. Without a description, it has no client and promises nothing."""
+
+    packages = ()
+
+    def __init__(self, description: Description | None = None) -> None:
+        self.description = description = description or Description()
+        self.name = description.name
+        self.settings = tuple(description.settings)
+        self.ports = () if description.port is None or description.via else (description.port,)
+        self.search_space = SearchSpace(
+            settings=[
+                Setting(name, values[1:]) for name, values in description.settings.items() if values[1:]
+            ],
+            nodes=description.hunt.nodes or [description.nodes],
+            moments=description.hunt.moments,
+            events=description.hunt.events,
+        )
+        self._turns = itertools.count()
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        return self.description.promises
+
+    def find_description_error(self, options: Options) -> str | None:
+        """Return what the file lacks for a run with these options, or None."""
+        file, requests = self.description.file, self.description.requests
+        if self.description.command is None and options.agent is None and not options.adopted:
+            return f"{file}: it needs a `command` that starts a node, or a `compose` file"
+        if self.description.via is not None and not options.adopted:
+            return f"{file}: http.via: it names a Compose service, so the file needs `compose`"
+        if options.reads != "consistent":
+            return f"--reads={options.reads}: it has no effect on {file}, which has its own requests"
+        for workload in self.description.promises if options.client is None else ():
+            if workload not in REQUESTS_BY_WORKLOAD:
+                known = ", ".join(REQUESTS_BY_WORKLOAD)
+                return f"{file}: promises: {workload} needs a `client`; [http] serves {known}"
+            if lacking := [name for name in REQUESTS_BY_WORKLOAD[workload] if name not in requests]:
+                return f"{file}: the workload {workload} needs http.{lacking[0]}, or a `client`"
+        return None
+
+    def find_setup_problem(self, options: Options) -> str | None:
+        program = next(iter(options.agent or self.description.command or ()), None)
+        if program is not None and "{" not in program and shutil.which(program) is None:
+            return f"{self.description.file}: command: there is no program {program!r}"
+        return None
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        values = {
+            **{name: values[0] for name, values in self.description.settings.items()},
+            **(options.extra or {}),
+            "node": node,
+            "number": options.nodes.index(node) + 1,
+            "address": cluster.address(node),
+            "port": self.description.port,
+            "data": f"{cluster.get_home_directory(node)}/data",
+            "nodes": ",".join(options.nodes),
+            "addresses": ",".join(map(cluster.address, options.nodes)),
+            "first": cluster.address(options.nodes[0]),
+        }
+        command = options.agent or self.description.command or ()
+        try:
+            argv = [fill_placeholders(word, values) for word in command]
+        except KeyError as error:
+            raise SetupError(f"--agent: there is no placeholder {{{error.args[0]}}}") from error
+        await cluster.start(node, argv, {})
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        async def explain_not_ready(node: str) -> str:
+            for port in self.ports:
+                (await open_stream(cluster, node, port))[1].close()
+            return ""
+
+        await await_nodes(cluster, timeout, explain_not_ready)
+        if self.description.requests or options.client:
+            await round_trip.verify_client(self, cluster, options, timeout)
+
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
+        if options.client:
+            return await client_program.open_client(options.client, cluster, node)
+        if not self.description.requests:
+            raise SetupError(f"{self.name} has no client: give it a system file with [http] or `client`")
+        return self._open_table_client(cluster, node)
+
+    def _open_table_client(self, cluster: Cluster, node: str) -> TableClient:
+        return TableClient(self.description, cluster, node, self._turns)
+
+    def get_fault_duration_seconds(self, options: Options) -> float:
+        return self.description.failover_seconds
+
+    def get_max_recovery_seconds(self, options: Options) -> float:
+        return self.description.recovery_seconds
+
+
+class _WithLeader(DescribedSystem):
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
+        """Return the leader that most nodes name, or None if there is a tie."""
+        assert self.description.leader is not None
+        named = await asyncio.gather(
+            *(self._fetch_leader_from(cluster, node, self.description.leader) for node in options.nodes)
+        )
+        votes = Counter(filter(None, named)).most_common(2)
+        return votes[0][0] if votes and (len(votes) == 1 or votes[0][1] > votes[1][1]) else None
+
+    async def _fetch_leader_from(self, cluster: Cluster, node: str, request: Request) -> str | None:
+        client = self._open_table_client(cluster, node)
+        try:
+            async with asyncio.timeout(_LOOKUP_SECONDS):
+                value = await client.fetch_value(request)
+        except (Refused, Indeterminate, TimeoutError):
+            return None
+        finally:
+            await client.close()
+        if request.equals is not None:
+            return node if value == request.equals else None
+        return node if value is True else find_named_node(cluster, format_value(value))
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        await super().await_ready(cluster, options, timeout)
+        request = self.description.leader
+        assert request is not None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.description.recovery_seconds):
+                while await self.fetch_leader_node(cluster, options) is None:  # noqa: ASYNC110
+                    await asyncio.sleep(0.1)
+                return
+        client = self._open_table_client(cluster, options.nodes[0])
+        try:
+            async with asyncio.timeout(_LOOKUP_SECONDS):
+                seen = f"{options.nodes[0]} answers {format_value(await client.fetch_value(request))[:200]}"
+        except (Refused, Indeterminate, TimeoutError) as error:
+            seen = str(error) or f"{options.nodes[0]} does not answer"
+        finally:
+            await client.close()
+        raise SetupError(
+            f"{request.place} finds no leader; `value` must be a node's name or address, or match "
+            f"`equals` on one node ({seen})"
+        )
+
+
+class _WithMaintenance(DescribedSystem):
+    @property
+    def operations(self) -> Sequence[str]:
+        return tuple(self.description.maintenance)
+
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
+        client = self._open_table_client(cluster, node)
+        try:
+            async with asyncio.timeout(_MAINTENANCE_SECONDS):
+                await client.send(self.description.maintenance[operation])
+        finally:
+            await client.close()

@@ -1,0 +1,40 @@
+"""Finds out how to log in to PostgreSQL in a user's container, from the variables of the common images."""
+
+from __future__ import annotations
+
+from splitbrain.harness.worlds import Cluster, ClusterOfContainers
+from splitbrain.harness.worlds.endpoints import get_endpoints
+
+PORT = 5432
+SCHEMA_NAME = "splitbrain"
+"""The schema of the clients' table, which keeps it apart from the user's own tables."""
+
+_VARIABLES = {
+    "user": ("POSTGRES_USER", "POSTGRESQL_USERNAME"),
+    "password": ("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD"),
+    "dbname": ("POSTGRES_DB", "POSTGRESQL_DATABASE"),
+}
+"""The variables of Docker's official image, and of Bitnami's."""
+
+
+async def build_login(cluster: Cluster) -> str:
+    """Return the words of libpq's connection string for the cluster, or "" if the adapter has set it up."""
+    if not isinstance(cluster, ClusterOfContainers):
+        return ""
+    endpoints = get_endpoints(cluster)
+    words = {
+        "port": str(endpoints.get_port(PORT)),
+        "options": f"-c search_path={SCHEMA_NAME}",
+        "sslmode": "require" if endpoints.has_tls else None,
+        "sslcert": endpoints.certificate,
+        "sslkey": endpoints.key,
+    }
+    for word, names in _VARIABLES.items():
+        words[word] = next(
+            filter(None, [await cluster.read_variable(cluster.nodes[0], name) for name in names]), None
+        )
+    return " ".join(f"{word}={_quote(value)}" for word, value in words.items() if value is not None)
+
+
+def _quote(value: str) -> str:
+    return "'" + value.replace("\\", "\\\\").replace("'", "\\'") + "'"

@@ -1,0 +1,91 @@
+"""Reads the files that users edit by hand, such as plans and scenarios, in the encodings that editors
+save."""
+
+from __future__ import annotations
+
+import math
+import re
+import tomllib
+import unicodedata
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory, files
+from splitbrain.harness.limits import Limit
+
+_YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
+_DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
+
+
+class InvalidToml(Exception):
+    """A file has a syntax error. The message names the file and the line."""
+
+
+class UnsupportedEncoding(Exception):
+    """The file is in no supported encoding. The message names the file and the remedy."""
+
+
+def read_text(path: Path, size: Limit) -> str:
+    """Return the file's text with LF line ends and no byte-order mark.
+
+    Raises UnsupportedEncoding, LimitExceeded, OSError.
+    """
+    size.check(path.stat().st_size, path)
+    with path.open("rb") as file:
+        data = file.read(size.value + 1)
+    size.check(len(data), path)  # a pipe has no size until it is read
+    try:
+        return files.decode_text(path, files.convert_to_utf8(path, data)).replace("\r\n", "\n")
+    except BrokenHistory as error:
+        raise UnsupportedEncoding(
+            f"{path}:{error.line}: not UTF-8 or UTF-16 text: save the file as UTF-8"
+        ) from error
+
+
+def parse_toml(text: str, name: str, advice: str) -> dict[str, Any]:
+    """Parse the TOML `text` of the file `name`. Raises InvalidToml or LimitExceeded.
+
+    `advice` ends the error message if the text looks like YAML.
+    """
+    if _DEEP_KEY.search(text):  # tomllib takes quadratic time in the parts of a dotted key
+        raise limits.LimitExceeded(name, limits.NESTING)
+    try:
+        content = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        lines = (line.strip() for line in text.splitlines())
+        if _YAML.match(next((line for line in lines if line and not line.startswith("#")), "")):
+            raise InvalidToml(f"{name}: this looks like YAML, but {advice}") from error
+        raise InvalidToml(f"{name}: {error}{_describe_non_ascii_character(text, error)}") from error
+    except RecursionError:
+        raise limits.LimitExceeded(name, limits.NESTING) from None
+    except ValueError:  # Python's own limit on the digits of an integer
+        raise limits.LimitExceeded(name, limits.NUMBER) from None
+    _check_toml_value_limits(content, name, depth=1)
+    return content
+
+
+def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> str:
+    """Return a hint for the user if a TOML syntax error points at a non-ASCII character, and otherwise "".
+
+    The hint says to retype the character. A typical cause is a no-break space pasted from a web page.
+    """
+    place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))
+    if place is None:
+        return ""
+    character = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1]
+    return "" if character.isascii() else f": retype the {unicodedata.name(character, 'character').lower()}"
+
+
+def _check_toml_value_limits(item: object, name: str, depth: int) -> None:
+    """Raise LimitExceeded if the TOML value `item` is nested too deeply or contains too long a number.
+
+    `name` identifies the file in the message, and `depth` is the nesting depth of `item` itself.
+    """
+    if isinstance(item, dict | list):
+        if depth > limits.NESTING.default:
+            raise limits.LimitExceeded(name, limits.NESTING)
+        for inner in item.values() if isinstance(item, dict) else item:
+            _check_toml_value_limits(inner, name, depth + 1)
+    elif isinstance(item, int) and item and math.log10(abs(item)) > limits.NUMBER.default:
+        raise limits.LimitExceeded(name, limits.NUMBER)

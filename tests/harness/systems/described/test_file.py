@@ -1,0 +1,139 @@
+import pytest
+
+from splitbrain.harness import registry
+from splitbrain.harness.options import WrongOption, get_option_value, parse_options, resolve, validate
+from splitbrain.harness.options.rerun import spec_to_arguments
+from splitbrain.harness.systems import Exemption, Maintainable, System
+from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.trust import TrustRequired, check_run_is_allowed
+
+TOP = 'command = "sh -c true"\nport = 80\n'
+READ = 'read = { request = "GET /{key}" }\n'
+WRITE = 'write = { request = "PUT /{key}", body = "{value}" }\n'
+COMPLETE = f'{TOP}promises = ["register"]\n[http]\n{READ}{WRITE}'
+
+
+@pytest.fixture
+def write(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def write_file(text, name="s.toml"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+        return name
+
+    return write_file
+
+
+def check(*words):
+    options = parse_options(["--world=netns", *words])
+    resolve.choose_world(options)
+    validate.validate_options(options)
+    return options
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("prot = 1", "prot: no such key; did you mean port?"),
+        ('port = "80"', "port: expected `int`, got `str`"),
+        ("port = 0", "port: expected `int` >= 1"),
+        (
+            "services:\n  a: {}",
+            "looks like YAML, but a system file is TOML; give a Compose file as --compose",
+        ),
+        ('recovery = "soon"', 'recovery: must be a time like "20s"'),
+        ('command = "x {peer}"', "command: no placeholder {peer}; there are node, number"),
+        ('command = "x \'"', "command: no closing quotation"),
+        ('command = "x"\ncompose = "c.yaml"', "either `command` or `compose`"),
+        ('command = "x"\n[settings]\nsize = [1]', "settings.size: it would have no effect"),
+        (f"[http]\n{READ}", "port: HTTP requests need the port"),
+        (f"{TOP}[http]\n{READ}nodes = 3", "http.nodes: no such key; move it above the first [table]"),
+        (f'{TOP}[http]\nread = "GET /"', "http.read: must be a table"),
+        (f"{TOP}[http.raed]", "http.raed: no such key; did you mean read?"),
+        (f"{TOP}[http.read]", "http.read: it needs `request`"),
+        (f'{TOP}[http.read]\nrequest = "/a/{{key}}"', "http.read.request: must be a method and a path"),
+        (f'{TOP}[http.read]\nrequest = "GET /a"', "http.read: its request, body or headers must have {key}"),
+        (f'{TOP}[http.read]\nrequest = "GET /{{key|hex}}"', "the only filter is |base64"),
+        (
+            f'{TOP}[http.read]\nrequest = "GET /{{key}}{{env:NO_SUCH}}"',
+            "the environment has no variable NO_SUCH",
+        ),
+        (f'{TOP}[http.read]\nrequest = "GET /{{key}}"\nfail = "5xx"', "http.read.fail: '5xx' is no response"),
+        (f'{TOP}[http.read]\nrequest = "GET /{{key}}"\nfail = 404\nmissing = 404', "404 cannot mean both"),
+        (f'{TOP}[http.read]\nrequest = "GET /{{key}}"\nmismatch = 409', "it is only for cas, create"),
+        ('[promises.set]\nunless = "rain"', "promises.set.unless: invalid enum value"),
+    ],
+)
+def test_a_mistake_gets_one_line_with_its_key(write, text, message):
+    with pytest.raises(InvalidSystemFile) as error:
+        read_description(write(text))
+    assert str(error.value).startswith("s.toml: ")
+    assert message in str(error.value)
+    assert "\n" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "words", "message"),
+    [
+        (COMPLETE.replace(WRITE, ""), (), "the workload register needs http.write, or a `client`"),
+        (COMPLETE.replace("register", "lock"), (), "lock needs a `client`"),
+        (COMPLETE.replace("register", "registry"), (), "no workload 'registry'"),
+        ("port = 80", (), "it needs a `command` that starts a node, or a `compose` file"),
+        (COMPLETE, ("--reads=stale",), "--reads=stale: it has no effect"),
+        (COMPLETE, ("--world=sim",), "needs real processes"),
+        (COMPLETE, ("--setting=a=1",), "s has no setting 'a'"),
+    ],
+)
+def test_a_file_that_does_not_fit_the_run_is_refused(write, text, words, message):
+    with pytest.raises(WrongOption, match=message):
+        check(f"--system={write(text)}", *words)
+
+
+def test_paths_start_at_the_file_and_options_override_it(write, tmp_path):
+    write("", "sub/server.js")
+    write("", "sub/node")
+    file = write(
+        'command = "node server.js {data}"\nclient = "./server.js -v"\nassertions = true', "sub/s.toml"
+    )
+    assert read_description(file).command == ["node", str(tmp_path / "sub/server.js"), "{data}"]
+    options = check(f"--system={file}")
+    assert get_option_value(options, "client") == f"{tmp_path}/sub/server.js -v"
+    assert get_option_value(options, "assertions")
+    assert get_option_value(check(f"--system={file}", "--client=mine"), "client") == "mine"
+
+
+def test_the_rerun_command_keeps_a_node_count_that_differs_from_the_files(write):
+    file = write(COMPLETE)
+    assert resolve.list_node_names(check(f"--system={file}")) == ["n1", "n2", "n3"]
+    spec = resolve.build_spec(check(f"--system={file}", "--nodes=5"), "register", "none")
+    assert "--nodes=5" in spec_to_arguments(spec)
+
+
+def test_promises_abilities_and_the_search_space_are_those_of_the_file(write):
+    plain = registry.create_system(write(COMPLETE))
+    assert not isinstance(plain, Maintainable)
+    assert type(plain).fetch_leader_node is System.fetch_leader_node
+    system = registry.create_system(
+        write(
+            'command = "x {size}"\nport = 1\n[promises]\nregister = "consistent-prefix"\n'
+            'set = { staleness = "2s", unless = "power cut" }\n[leader]\nrequest = "GET /"\n'
+            '[maintenance]\ncompact = { request = "POST /c" }\n[settings]\nsize = [100, 1, '
+            "2]\n[hunt]\nnodes = [1, 5]"
+        )
+    )
+    promises = system.promises(None)
+    assert promises["register"].model == "consistent-prefix"
+    assert (promises["set"].staleness, promises["set"].unless) == (2.0, (Exemption("power cut"),))
+    assert isinstance(system, Maintainable)
+    assert system.operations == ("compact",)
+    assert [(one.name, one.values) for one in system.search_space.settings] == [("size", ["1", "2"])]
+    assert system.search_space.nodes == [1, 5]
+
+
+@pytest.mark.parametrize("words", [["--system=s.toml"], ["--system=etcd", "--client=./client"]])
+def test_a_stored_run_needs_trust_to_name_a_file_or_a_client(write, tmp_path, words):
+    write(COMPLETE)
+    spec = resolve.build_spec(check(*words), "register", "none")
+    with pytest.raises(TrustRequired, match="command"):
+        check_run_is_allowed(tmp_path / "test.json", spec, "register", "netns")

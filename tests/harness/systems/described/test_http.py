@@ -1,0 +1,212 @@
+"""The table of requests against HTTP servers on real sockets."""
+
+import asyncio
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from splitbrain import Indeterminate, Options, Refused, SetupError
+from splitbrain.harness.systems.described import round_trip
+from splitbrain.harness.systems.described.system import create_system_from_file
+
+OPTIONS = Options(nodes=("a", "b", "c"), servers=3)
+READ = 'read = { request = "GET /{key}", missing = 404 }\n'
+WRITE = 'write = { request = "PUT /{key}", body = "{value}" }\n'
+
+
+class Servers:
+    """Stands in for a cluster. `respond(node, method, path, body)` returns a status, a body and perhaps
+    headers."""
+
+    nodes = OPTIONS.nodes
+
+    def __init__(self, server):
+        self.server, self.requests, self.respond = server, [], None
+
+    def address(self, node):
+        return f"10.0.0.{self.nodes.index(node) + 1}"
+
+    def is_process_running(self, node):
+        return True
+
+    async def connect(self, factory, node, port):
+        return await asyncio.get_running_loop().create_connection(factory, *self.server.server_address)
+
+
+@pytest.fixture
+def servers():
+    class Handler(BaseHTTPRequestHandler):
+        def serve(self):
+            body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+            request = (self.headers["Host"], self.command, self.path, body)
+            cluster.requests.append(request)
+            status, text, *headers = cluster.respond(*request)
+            self.send_response(status)
+            for header in headers:
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(text.encode())
+
+        do_GET = do_PUT = do_POST = serve  # noqa: N815
+
+        def log_message(self, *arguments):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        cluster = Servers(server)
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield cluster
+        server.shutdown()
+
+
+@pytest.fixture
+def load(tmp_path):
+    def load_system(table):
+        (tmp_path / "s.toml").write_text(f"port = 80\n[http]\n{table}")
+        return create_system_from_file(str(tmp_path / "s.toml"))
+
+    return load_system
+
+
+def call(system, servers, method, *arguments):
+    async def main():
+        client = await system.open_key_value_client(servers, OPTIONS, "a")
+        try:
+            return await getattr(client, method)(*arguments)
+        finally:
+            await client.close()
+
+    return asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("response", "outcome"),
+    [
+        ((204, ""), None),
+        ((503, "there is no leader"), Refused),
+        ((503, "timed out"), Indeterminate),
+        ((500, "no leader"), Indeterminate),
+        ((202, "queued"), Indeterminate),
+        ((404, ""), Indeterminate),
+        ((307, ""), Indeterminate),
+    ],
+)
+def test_only_a_listed_response_has_a_known_outcome_and_no_request_is_repeated(
+    load, servers, response, outcome
+):
+    servers.respond = lambda *request: response
+    system = load(f'fail = "503 no leader"\n{WRITE}')
+    if outcome is None:
+        call(system, servers, "write", "set/1", 5)
+    else:
+        with pytest.raises(outcome):
+            call(system, servers, "write", "set/1", 5)
+    assert servers.requests == [("a", "PUT", "/set_1", "5")]
+
+
+@pytest.mark.parametrize(
+    ("keys", "body", "expected"),
+    [
+        ("", "12\n", 12),
+        ('value = "data.1.v"', '{"data": [0, {"v": 12}]}', 12),
+        ('value = "kvs.0.value?"\ndecode = ["base64", "json"]', '{"kvs": [{"value": "MTI="}]}', 12),
+        ('value = "kvs.0.value?"', "{}", None),
+        ('value = "kvs.0.value"', "{}", Indeterminate),
+        ('value = "v?"', "<html>", Indeterminate),
+        ('decode = ["base64"]', '"%"', Indeterminate),
+        ('missing = "200 absent"', '"absent"', None),
+    ],
+)
+def test_a_read_finds_its_value_or_is_unknown(load, servers, keys, body, expected):
+    servers.respond = lambda *request: (200, body)
+    system = load(f'[http.read]\nrequest = "GET /{{key}}"\n{keys}')
+    if expected is Indeterminate:
+        with pytest.raises(Indeterminate, match=r"http\.read"):
+            call(system, servers, "read", "x")
+    else:
+        assert call(system, servers, "read", "x") == expected
+
+
+def test_a_scan_with_an_incomplete_item_is_unknown_and_not_empty(load, servers):
+    system = load('scan = { request = "GET /?p={prefix}", value = "items.*.v?" }')
+    servers.respond = lambda *request: (200, '{"items": [{"v": 1}, {"v": 2}]}')
+    assert list(call(system, servers, "scan", "set/").values()) == [1, 2]
+    servers.respond = lambda *request: (200, '{"items": [{"v": 1}, {}]}')
+    with pytest.raises(Indeterminate):
+        call(system, servers, "scan", "set/")
+
+
+def test_a_compare_and_set_reports_whether_it_swapped(load, servers):
+    system = load(
+        'cas = { request = "POST /{key|base64}", body = \'{"old": {old}, "new": "{new}"}\', '
+        "mismatch = 409 }\n"
+        'create = { request = "POST /new/{key}", body = "{new}" }'
+    )
+    for response, swapped in (((200, ""), True), ((409, ""), False), ((200, "false"), False)):
+        servers.respond = lambda *request, response=response: response
+        assert call(system, servers, "cas", "x", 1, 2) is swapped
+    call(system, servers, "cas", "x", None, 2)
+    assert servers.requests[-2:] == [
+        ("a", "POST", "/eA%3D%3D", '{"old": 1, "new": "2"}'),
+        ("a", "POST", "/new/x", "2"),
+    ]
+
+
+def test_a_redirect_goes_to_the_named_node_and_ends_at_an_unknown_outcome(load, servers):
+    system = load(f"redirect = 307\n{WRITE}")
+    redirection = (307, "", ("Location", "http://10.0.0.3:80/b"))
+    servers.respond = lambda node, *request: (500, "") if node == "c" else redirection
+    with pytest.raises(Indeterminate):
+        call(system, servers, "write", "x", 1)
+    assert [request[0] for request in servers.requests] == ["a", "c"]
+    servers.respond = lambda *request: (307, "")
+    with pytest.raises(Refused):
+        call(system, servers, "write", "x", 1)
+    assert sorted(request[0] for request in servers.requests[2:]) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "answers", "leader"),
+    [
+        ("", ['"a"', '"http://10.0.0.2:80"', '"b"'], "b"),
+        ("", ['"a"', '"b"', '"10.0.0.33"'], None),
+        ("", ["false", "false", "true"], "c"),
+        ('equals = "Leader"', ['"Follower"', '"Leader"', '"a"'], "b"),
+    ],
+)
+def test_the_leader_is_the_node_that_most_nodes_name(load, servers, keys, answers, leader):
+    servers.respond = lambda node, *request: (200, answers["abc".index(node)])
+    system = load(f'[leader]\nrequest = "GET /"\n{keys}')
+    assert asyncio.run(system.fetch_leader_node(servers, OPTIONS)) == leader
+
+
+@pytest.mark.parametrize(
+    ("encode", "absent", "message"),
+    [
+        (str, (404, ""), None),
+        ('"{}"'.format, (404, ""), '`read` returned "12" instead of 12; set `value`'),
+        (str, (200, "{}"), "`read` returned {} instead of null; list that response under `missing`"),
+        (str, (400, "bad key"), "http.read does not list the response 400 bad key"),
+    ],
+)
+def test_a_wrong_table_fails_the_set_up_and_not_the_system(
+    load, servers, monkeypatch, encode, absent, message
+):
+    monkeypatch.setattr(round_trip, "_MISTAKE_SECONDS", 0.2)
+    stored = {}
+
+    def respond(node, method, path, body):
+        if method == "PUT":
+            stored[path] = encode(body)
+        return (200, stored[path]) if path in stored else absent
+
+    servers.respond = respond
+    verification = round_trip.verify_client(load(READ + WRITE), servers, OPTIONS, 30.0)
+    if message is None:
+        asyncio.run(verification)
+        assert [request[1] for request in servers.requests] == ["GET", "PUT", "GET"]
+    else:
+        with pytest.raises(SetupError) as error:
+            asyncio.run(verification)
+        assert message in str(error.value)
