@@ -6,8 +6,7 @@ Does not verify
     anything about the system that the test itself does not assert.
 Algorithm and source
     The `cluster` fixture records the outcome as the completion of `script-end`: `{"failure": text or null}`.
-Complexity
-    O(operations).
+    It also has "timeout" if the test waited in vain, or is `{"unfinished": why}`. Complexity O(operations).
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from dataclasses import dataclass
 
 from splitbrain.harness.faults.timeline import SCRIPT_CALL, SCRIPT_END
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 
 SCRIPT = "script"
 """The name of a scripted test's nemesis."""
@@ -46,5 +45,10 @@ class ScriptOutcome:
             return Verdict(checker=self.name, valid="valid", summary=summary)
         evidence = Evidence(kind="failed-assertion", summary=end["failure"])
         return Verdict(
-            checker=self.name, valid="invalid", summary=end["failure"].partition("\n")[0], evidence=[evidence]
+            checker=self.name,
+            valid="invalid",
+            outcome="liveness" if end.get("timeout") else "safety",
+            details={EXCUSED_BY: ["client"]},
+            summary=end["failure"].partition("\n")[0],
+            evidence=[evidence],
         )

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
 FIXTURE = "splitbrain_promise"
 """The name of the fixture that provides one run. The prefix avoids clashes with other plugins' fixtures."""
 
+_SHORT_NAME = "splitbrain-cluster"
 _WORKER_INPUT_KEY = "splitbrain"
 """The key of splitbrain's options in pytest-xdist's `workerinput`."""
 
@@ -117,6 +118,10 @@ _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Parametrize a test that uses `splitbrain_promise` with each selected workload, or each run of a
     night."""
+    if "cluster" in metafunc.fixturenames and not metafunc._arg2fixturedefs.get("cluster"):
+        manager = metafunc.config.pluginmanager
+        if not manager.has_plugin(_SHORT_NAME):
+            manager.register(_ShortName(), _SHORT_NAME)
     if FIXTURE not in metafunc.fixturenames:
         return
     if get_option_value(metafunc.config.option, "nightly"):
@@ -296,10 +301,13 @@ def splitbrain_cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedClust
     run.finish(RuntimeError("the test was not called"))
 
 
-@pytest.fixture
-def cluster(splitbrain_cluster: ScriptedCluster) -> ScriptedCluster:
-    """Provide `splitbrain_cluster` under a shorter name. A suite's own fixture of this name comes first."""
-    return splitbrain_cluster
+class _ShortName:
+    """A plugin with the fixture `cluster`. It is loaded on demand, so that it replaces no other of that
+    name."""
+
+    @pytest.fixture
+    def cluster(self, splitbrain_cluster: ScriptedCluster) -> ScriptedCluster:
+        return splitbrain_cluster
 
 
 @pytest.hookimpl(wrapper=True)

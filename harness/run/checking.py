@@ -50,6 +50,7 @@ _BY_PROBLEM: Mapping[str, Outcome] = {
     "store": "unknown",
     "crowded": "unknown",
     "speed": "unknown",
+    "client": "unknown",
     "interrupted": "valid",
 }
 
@@ -74,6 +75,7 @@ _EXCUSE_REASONS = {
     "recovery": "the system had not recovered",
     "crowded": "the processors were saturated",
     "speed": "the cluster ran faster than normal",
+    "client": "the client program had broken",
 }
 
 _EXIT_SECONDS = 5.0
@@ -172,7 +174,7 @@ def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
     if verdict.valid != "invalid":
         return ()
     excuses = verdict.details.get(EXCUSED_BY, ())
-    return [*excuses, "speed"] if "crowded" in excuses or verdict.outcome == "liveness" else excuses
+    return [*excuses, "speed", "client"] if "crowded" in excuses or verdict.outcome == "liveness" else excuses
 
 
 def needs_rerun_at_normal_speed(results: Results) -> bool:
@@ -208,7 +210,7 @@ def decide_outcome(
     # Problems come first, because they explain a verdict that is equally severe.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)
-        for problem in problems
+        for problem in sorted(problems, key=lambda one: one.kind != "client")
         if not (safety_only and _is_ignored_in_safety_only_run(problem, excused_from))
     ]
     reasons += [
@@ -216,7 +218,7 @@ def decide_outcome(
         for verdict in sorted(verdicts, key=_rank_violation)
         if not (safety_only and verdict.outcome == "liveness")
     ]
-    if any(problem.kind in ("crowded", "speed") for problem in problems):
+    if any(problem.kind in ("crowded", "speed", "client") for problem in problems):
         reasons = [reason for reason in reasons if reason[0] != "no liveness"]
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))

@@ -17,7 +17,7 @@ from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
-from splitbrain.harness.systems import Replicated
+from splitbrain.harness.systems import Replicated, client_program
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
 from splitbrain.harness.worlds import (
@@ -137,6 +137,10 @@ class PhaseRunner:
             await final_phase.run_final_phase(test, self.cluster, self.driver)
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
+        if test.options.client and (
+            why := await client_program.find_breakage(test.options.client, self.cluster)
+        ):
+            problems.add("client", why)
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
 

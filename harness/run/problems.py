@@ -21,6 +21,7 @@ ProblemKind = Literal[
     "interrupted",
     "crowded",
     "speed",
+    "client",
 ]
 
 
@@ -44,6 +45,7 @@ class Problem:
         recovery     the system did not serve again after the heal
         crowded      a time bound was missed on a saturated machine (`harness.run.crowding`)
         speed        a higher speed excuses a missed time bound (`harness.run.speed`)
+        client       the program of `--client` broke, which excuses every missed time bound
         interrupted  the user pressed Ctrl-C; the history so far is checked
     """
     message: str

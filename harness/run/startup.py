@@ -13,6 +13,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.described import round_trip
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import (
@@ -43,6 +44,8 @@ async def start_system(test: Test, cluster: Cluster) -> None:
     elif isinstance(cluster, ClusterOfContainers):
         await _await_client_ports(system, cluster, options)
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
+    if options.client and not isinstance(system, DescribedSystem):  # which verifies its own clients
+        await round_trip.verify_client(system, cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
     await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node_readiness(test, cluster, node, began))
 

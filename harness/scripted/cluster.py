@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused
 from splitbrain.harness.faults.timeline import SCRIPT_CALL
-from splitbrain.harness.scripted.nemesis import Order, Work
+from splitbrain.harness.scripted.nemesis import PendingOperation, Work
 from splitbrain.harness.systems import System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
 from splitbrain.harness.test import Environment
@@ -26,6 +26,10 @@ if TYPE_CHECKING:
 _Result = TypeVar("_Result")
 _POLL_SECONDS = 0.1
 _RECORDED_MAX = 1000
+
+
+class WaitTimeout(AssertionError):
+    """A condition did not hold in time. The run's outcome is `no liveness`, because it still might."""
 
 
 class ScriptedCluster:
@@ -74,23 +78,27 @@ class ScriptedCluster:
         if len(sides) < 2 or len(set().union(*sides)) != sum(map(len, sides)):
             raise ValueError(f"a partition needs two or more groups without a common node, not {sides}")
         self._cut |= {(one, other) for near, far in permutations(sides, 2) for one in near for other in far}
-        self._session.perform(Order("start-partition", {"cut": sorted(self._cut)}))
+        self._session.perform(PendingOperation("start-partition", {"cut": sorted(self._cut)}))
 
     def slow(self, *nodes: str, seconds: float = 0.2) -> None:
         """Delay every packet between these nodes and the other ones. This replaces an earlier `slow`."""
         __tracebackhide__ = True
         self._check_nodes(nodes)
         links = [link for link in permutations(self.nodes, 2) if {*link} & {*nodes}]
-        self._session.perform(Order("start-network", {"links": links, "latency_ms": 1000.0 * seconds}))
+        self._session.perform(
+            PendingOperation("start-network", {"links": links, "latency_ms": 1000.0 * seconds})
+        )
         self._is_slow = True
 
     def heal(self) -> None:
         """Undo all partitions and delays. Killed and paused nodes stay so."""
         __tracebackhide__ = True
+        if self._session.has_finished:  # a fixture's teardown comes after the run's own heal
+            return
         if self._cut:
-            self._session.perform(Order("stop-partition"))
+            self._session.perform(PendingOperation("stop-partition"))
         if self._is_slow:
-            self._session.perform(Order("stop-network"))
+            self._session.perform(PendingOperation("stop-network"))
         self._cut, self._is_slow = set(), False
 
     # --- Processes
@@ -106,7 +114,7 @@ class ScriptedCluster:
             faults.paused = [node for node in faults.paused if node not in nodes]
             return {"nodes": _list_dead_nodes(environment)}  # a fault replaces the last one of its kind
 
-        self._session.perform(Order("start-kill", {"nodes": nodes}, kill_nodes))
+        self._session.perform(PendingOperation("start-kill", {"nodes": nodes}, kill_nodes))
 
     def restart(self, *nodes: str) -> None:
         """Start these nodes again on their data. A node that is running is killed first.
@@ -115,6 +123,8 @@ class ScriptedCluster:
         """
         __tracebackhide__ = True
         self._check_nodes(nodes)
+        if self._session.has_finished:
+            return
         if running := [node for node in nodes if self.is_running(node)]:
             self.kill(*running)
         still_dead = [node for node in self.others(*nodes) if not self.is_running(node)]
@@ -124,7 +134,7 @@ class ScriptedCluster:
             return {"nodes": still_dead or list(nodes)}
 
         # In a history, `stop-kill` means that all nodes run again.
-        self._session.perform(Order("start-kill" if still_dead else "stop-kill", work=start_nodes))
+        self._session.perform(PendingOperation("start-kill" if still_dead else "stop-kill", work=start_nodes))
 
     def pause(self, *nodes: str) -> None:
         """Freeze the processes of these nodes, as SIGSTOP does."""
@@ -137,12 +147,14 @@ class ScriptedCluster:
             await asyncio.gather(*map(environment.cluster.pause, nodes))
             return {"nodes": faults.paused}
 
-        self._session.perform(Order("start-pause", {"nodes": nodes}, pause_nodes))
+        self._session.perform(PendingOperation("start-pause", {"nodes": nodes}, pause_nodes))
 
     def resume(self, *nodes: str) -> None:
         """Let these paused nodes run again."""
         __tracebackhide__ = True
         self._check_nodes(nodes)
+        if self._session.has_finished:
+            return
         faults = self._session.faults
 
         async def resume_nodes(environment: Environment) -> Any:
@@ -150,7 +162,7 @@ class ScriptedCluster:
             faults.paused = [node for node in faults.paused if node not in nodes]
             return {"nodes": list(nodes)}
 
-        self._session.perform(Order("stop-pause", work=resume_nodes))
+        self._session.perform(PendingOperation("stop-pause", work=resume_nodes))
         if faults.paused:  # in a history, a stop ends the whole fault
             self.pause(*faults.paused)
 
@@ -203,7 +215,7 @@ class ScriptedCluster:
             except (Refused, Indeterminate, AssertionError) as error:
                 last = f"{type(error).__name__}: {error}"
             if time.monotonic() > deadline:
-                raise AssertionError(f"the condition did not hold within {timeout:g} s; {last}")
+                raise WaitTimeout(f"the condition did not hold within {timeout:g} s; {last}")
             time.sleep(_POLL_SECONDS)
 
     def wait_for_recovery(self) -> None:
@@ -372,7 +384,7 @@ def _call(session: Session, node: str, text: str, work: Work) -> Any:
         shown = f"{result.status} {result.text()}" if isinstance(result, HttpResponse) else repr(result)
         return {**request, "type": "ok", "result": shown[:_RECORDED_MAX]}
 
-    session.perform(Order(SCRIPT_CALL, request, perform))
+    session.perform(PendingOperation(SCRIPT_CALL, request, perform))
     if failure is not None:
         raise failure.with_traceback(None)
     return result

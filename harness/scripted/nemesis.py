@@ -32,7 +32,7 @@ Work = Callable[[Environment], Awaitable[Any]]
 
 
 @dataclass
-class Order:
+class PendingOperation:
     """One operation that the test waits for."""
 
     f: str
@@ -57,18 +57,18 @@ class ScriptedFaults:
         self.paused: list[str] = []
         self._has_ended = False
         self._end_main_phase: Callable[[], None] = lambda: None
-        self._orders: deque[Order] = deque()
-        self._events = 0
-        """How many of the first order's two events the history has."""
+        self._pending: deque[PendingOperation] = deque()
+        self._recorded_events = 0
+        """How many of the first pending operation's two events the history has."""
 
     def build_package(self) -> Package:
         return replace(
             self._package, nemesis=self, generator=self, capabilities=frozenset(), asked=(), spare={}
         )
 
-    def submit(self, order: Order) -> None:
+    def submit(self, pending: PendingOperation) -> None:
         """Queue an operation. Any thread may call this."""
-        self._orders.append(order)
+        self._pending.append(pending)
 
     def attach(self, environment: Environment, end_main_phase: Callable[[], None]) -> None:
         """Give the test access to the cluster. Implements `harness.test.InteractiveNemesis`."""
@@ -81,30 +81,30 @@ class ScriptedFaults:
     def op(self, context: Context) -> Step:
         if self._has_ended:
             return None
-        if self._events or not self._orders:
+        if self._recorded_events or not self._pending:
             return PENDING
-        operation = fill_in_process_and_time(Operation(self._orders[0].f, self._orders[0].value), context)
+        operation = fill_in_process_and_time(Operation(self._pending[0].f, self._pending[0].value), context)
         return (operation, self) if isinstance(operation, Operation) else PENDING
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.process != NEMESIS or self._has_ended:
             return self
-        self._events = (self._events + 1) % 2
-        if not self._events:
-            order = self._orders.popleft()
-            if order.f == SCRIPT_END:
+        self._recorded_events = (self._recorded_events + 1) % 2
+        if not self._recorded_events:
+            pending = self._pending.popleft()
+            if pending.f == SCRIPT_END:
                 self._has_ended = True
                 self._end_main_phase()
             if event.error is None:
-                order.done.set_result(event.value)
+                pending.done.set_result(event.value)
             else:
-                order.done.set_exception(InjectionError(event.error))
+                pending.done.set_exception(InjectionError(event.error))
         return self
 
     # --- Nemesis
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if self._events and (work := self._orders[0].work) is not None:
+        if self._recorded_events and (work := self._pending[0].work) is not None:
             return await work(environment)
         if operation.f == SCRIPT_END:
             return operation.value

@@ -16,7 +16,7 @@ from splitbrain.checkers.script import SCRIPT
 from splitbrain.harness import assembly
 from splitbrain.harness.execution import execute_run
 from splitbrain.harness.faults.timeline import SCRIPT_END
-from splitbrain.harness.scripted.nemesis import Order, ScriptedFaults
+from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, World
@@ -41,6 +41,7 @@ class Session:
         self.record = msgspec.structs.replace(record, nemesis=SCRIPT)
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         """What to do on the run's thread when the test ends."""
+        self.has_finished = False
         self._outcome: Future[tuple[Path, Results]] = Future()
         self._thread = threading.Thread(
             target=self._run, args=(world, root, terminal), name="splitbrain", daemon=True
@@ -56,13 +57,19 @@ class Session:
         """Start the cluster, and wait until it serves. Raises RunEnded, or the exceptions of
         `execute_run`."""
         self._thread.start()
-        self._await(self.faults.environment)
+        try:
+            self._await(self.faults.environment)
+        except BaseException as error:  # after Ctrl-C or pytest's timeout, the run must end by itself
+            self.faults.submit(
+                PendingOperation(SCRIPT_END, {"unfinished": f"{type(error).__name__} during the set-up"})
+            )
+            raise
 
-    def perform(self, order: Order) -> Any:
+    def perform(self, pending: PendingOperation) -> Any:
         """Perform an operation, and return the value that the history has for it. Raises InjectionError."""
         __tracebackhide__ = True
-        self.faults.submit(order)
-        return self._await(order.done)
+        self.faults.submit(pending)
+        return self._await(pending.done)
 
     def query(self, work: Callable[[Environment], Awaitable[_Result]]) -> _Result:
         """Run `work` on the run's thread, without recording it."""
@@ -76,14 +83,15 @@ class Session:
         assert self.faults.loop is not None
         return self._await(asyncio.run_coroutine_threadsafe(run_work(), self.faults.loop))
 
-    def finish(self, outcome: dict[str, str | None]) -> tuple[Path, Results]:
+    def finish(self, outcome: dict[str, Any]) -> tuple[Path, Results]:
         """End the run, and return its directory and results. `outcome` is the value of `script-end`."""
 
         async def end_script(environment: Environment) -> Any:
             await asyncio.gather(*(cleanup() for cleanup in self.cleanups), return_exceptions=True)
             return outcome
 
-        self.faults.submit(Order(SCRIPT_END, work=end_script))
+        self.has_finished = True
+        self.faults.submit(PendingOperation(SCRIPT_END, work=end_script))
         return self._outcome.result()
 
     def _await(self, future: Future[_Result]) -> _Result:
@@ -95,5 +103,9 @@ class Session:
         return future.result()
 
     def _describe_early_end(self) -> RunEnded:
+        if self.has_finished:
+            return RunEnded(
+                "the cluster is shut down when the test's function returns, before fixtures' teardown"
+            )
         results = self._outcome.result()[1]
         return RunEnded(f"{results.outcome}: {results.summary}")

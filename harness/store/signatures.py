@@ -113,12 +113,13 @@ def _get_violation_name(problem: ProblemRecord) -> str:
 def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
     """Yield a short failure name for each crash in the run, and one if the system did not recover.
 
-    A failure to recover is ignored if the machine was overloaded, or the cluster ran faster than normal.
+    A failure to recover is ignored if the machine was overloaded, the cluster ran faster than normal, or the
+    client program broke.
     """
     for problem in results.problems:
         if problem.kind == "crash":
             yield f"{CRASHED}: {_describe_exit(problem)}"
-    if any(problem.kind in ("crowded", "speed") for problem in results.problems):
+    if any(problem.kind in ("crowded", "speed", "client") for problem in results.problems):
         return
     if any(problem.kind == "recovery" for problem in results.problems) or any(
         verdict.valid == "invalid" and verdict.outcome == "liveness" for verdict in results.verdicts

@@ -101,7 +101,11 @@ class PromiseTestRun:
 
 
 def record_outcome(
-    properties: list[tuple[str, object]], name: str, directory: Path, results: Results
+    properties: list[tuple[str, object]],
+    name: str,
+    directory: Path,
+    results: Results,
+    notes: Sequence[str] = (),
 ) -> None:
     """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
     from splitbrain.harness.worlds import node_logs
@@ -118,6 +122,7 @@ def record_outcome(
                 results.outcome,
                 [
                     totals,
+                    *notes,
                     *_format_speed_factor_lines(directory),
                     *allowed,
                     *_format_warnings(results),

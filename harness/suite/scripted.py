@@ -24,7 +24,7 @@ from splitbrain.harness.options import (
     resolve,
     validate,
 )
-from splitbrain.harness.scripted.cluster import ScriptedCluster
+from splitbrain.harness.scripted.cluster import ScriptedCluster, WaitTimeout
 from splitbrain.harness.scripted.session import TIME_LIMIT_SECONDS, RunEnded, Session
 from splitbrain.harness.suite.run import explain_failure, record_outcome
 from splitbrain.harness.systems.described import is_system_file
@@ -33,7 +33,7 @@ from splitbrain.workloads import IDLE
 MARKER = "splitbrain"
 
 _WITHOUT_ADAPTER = "splitbrain.harness.systems.described.system:DescribedSystem"
-_OF_SCHEDULES = (
+_OF_GENERATED_RUNS = (
     "nemesis",
     "interval",
     "fault-duration",
@@ -44,6 +44,8 @@ _OF_SCHEDULES = (
 )
 """The options that a scripted test has no use for. Other tests of the session may."""
 _OF_SESSIONS = ("nightly", "plan", "budget")
+_IGNORED = tuple(f"--{name}" for name in ("workload", "time-limit", *_OF_GENERATED_RUNS, *_OF_SESSIONS))
+"""The command line's options that are only for the session's other tests."""
 _FAILURE_MAX = 2000
 
 
@@ -53,7 +55,6 @@ class ScriptedTestRun:
     def __init__(self, item: pytest.Item) -> None:
         """Start the cluster. The test fails with one message if that is impossible."""
         self._item = item
-        self._has_finished = False
         try:
             self._session = _prepare_session(item)
         except (WrongOption, registry.UnknownName) as error:
@@ -74,11 +75,14 @@ class ScriptedTestRun:
 
         Only the first call has an effect.
         """
-        if self._has_finished:
+        if self._session.has_finished:
             return None
-        self._has_finished = True
         directory, results = self._session.finish(_describe_outcome(error))
-        record_outcome(self._item.user_properties, self._session.record.name, directory, results)
+        ignored = [
+            word for word in getattr(self._item.config.option, rerun.GIVEN) if word.startswith(_IGNORED)
+        ]
+        notes = [f"a scripted test ignores {' '.join(ignored)}"] if ignored else []
+        record_outcome(self._item.user_properties, self._session.record.name, directory, results, notes)
         return (
             None
             if results.outcome in store.KEPT
@@ -86,13 +90,19 @@ class ScriptedTestRun:
         )
 
 
-def _describe_outcome(error: BaseException | None) -> dict[str, str | None]:
+def _describe_outcome(error: BaseException | None) -> dict[str, Any]:
     """Return the value of `script-end`. Only a failed assertion is evidence against the system."""
     if error is None:
         return {"failure": None}
-    if isinstance(error, AssertionError | pytest.fail.Exception):
+    is_aborted = isinstance(error, pytest.xfail.Exception) or str(error).startswith(
+        "Timeout"
+    )  # pytest-timeout
+    if isinstance(error, AssertionError) or (isinstance(error, pytest.fail.Exception) and not is_aborted):
         text = re.sub(r"\x1b\[[\d;]*m", "", str(error))
-        return {"failure": text[:_FAILURE_MAX] or "an assertion failed"}
+        return {
+            "failure": text[:_FAILURE_MAX] or "an assertion failed",
+            "timeout": isinstance(error, WaitTimeout),
+        }
     return {"unfinished": f"{type(error).__name__}: {error}"[:_FAILURE_MAX]}
 
 
@@ -132,15 +142,15 @@ def _merge_options(item: pytest.Item) -> Options:
     ]
     if "compose" in marked or get_option_value(item.config.option, "compose"):
         words.insert(0, f"--system={_WITHOUT_ADAPTER}")
-    # The session's workloads and faults are for its other tests.
-    ignored = tuple(f"--{name}" for name in ("workload", "time-limit", *_OF_SCHEDULES, *_OF_SESSIONS))
     given = getattr(item.config.option, rerun.GIVEN)
-    return parse_options([*words, *(word for word in given if not word.startswith(ignored))])
+    return parse_options([*words, *(word for word in given if not word.startswith(_IGNORED))])
 
 
 def _format_keyword(name: str, value: Any, directory: Path) -> list[str]:
     """Return the command-line words for one keyword of the marker. Its files are relative to `directory`."""
-    options = {option.name: option for option in TABLE if option.name not in (*_OF_SCHEDULES, *_OF_SESSIONS)}
+    options = {
+        option.name: option for option in TABLE if option.name not in (*_OF_GENERATED_RUNS, *_OF_SESSIONS)
+    }
     if name not in options:
         raise WrongOption(
             f"the marker has no keyword {name!r}; there are {', '.join(options).replace('-', '_')}"

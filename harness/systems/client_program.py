@@ -30,7 +30,7 @@ from typing import Any
 
 from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds import ClientError, Cluster, SetupError
 from splitbrain.harness.worlds.guarded import start_guarded
 
 GREETING_SECONDS = 20.0
@@ -137,6 +137,16 @@ async def open_client(command: Sequence[str], cluster: Cluster, node: str) -> An
     return ProgramClient(_describe_program(command), session, greeting["functions"], cluster, node)
 
 
+async def find_breakage(command: Sequence[str], cluster: Cluster) -> str | None:
+    """Ping the program once more, and return why it is broken, or None. A run may end before a hang shows."""
+    try:
+        session = await cluster.create_client_in_network(_Session, tuple(command))
+        why: str | None = await session.ping()
+    except (SetupError, ClientError) as error:
+        return str(error)
+    return why
+
+
 class ProgramClient:
     """A client of one node, whose operations the program performs."""
 
@@ -157,6 +167,7 @@ class ProgramClient:
         async def perform(*arguments: Any, **keywords: Any) -> Any:
             signature, _ = _inspect_function(function)
             _, *named = signature.bind(None, *arguments, **keywords).arguments.items()
+            named = [("sender" if name == "node" else name, value) for name, value in named]
             target = {"node": self._node, "address": self._cluster.address(self._node)}
             return self._convert_response(
                 function, await self._session.send(target, {"f": function, **dict(named)})
@@ -208,7 +219,7 @@ class _Program:
         self._pending: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
         self._broken: Mapping[str, Any] | None = None
         self._process: asyncio.subprocess.Process | None = None
-        self._tasks = [loop.create_task(self._serve()), loop.create_task(self._ping())]
+        self._tasks = [loop.create_task(self._serve()), loop.create_task(self._ping_until_broken())]
 
     def notify(self, target: Mapping[str, Any], fields: Mapping[str, Any]) -> int:
         """Write a request, and return its id."""
@@ -273,18 +284,24 @@ class _Program:
         if (waiting := self._pending.get(number)) is not None and not waiting.done():
             waiting.set_result({key: response[key] for key in ("type", "value", "error") if key in response})
 
-    async def _ping(self) -> None:
+    async def ping(self) -> str | None:
+        """Return why the program is broken, or None if it answers in time."""
+        if self._last_target is not None:
+            try:
+                await asyncio.wait_for(
+                    self.send({**self._last_target, "client": 0}, {"f": "ping"}), SILENCE_SECONDS
+                )
+            except TimeoutError:
+                self._give_up(
+                    f"has not answered a ping for {SILENCE_SECONDS:g} s; handle requests concurrently, "
+                    "answer unknown functions with `info`, and flush each line"
+                )
+        return None if self._broken is None else str(self._broken["broken"])
+
+    async def _ping_until_broken(self) -> None:
         while self._broken is None:
             await asyncio.sleep(_PING_SECONDS)
-            if self._last_target is not None:
-                try:
-                    await asyncio.wait_for(self.send(self._last_target, {"f": "ping"}), SILENCE_SECONDS)
-                except TimeoutError:
-                    self._give_up(
-                        f"has not answered a ping for {SILENCE_SECONDS:g} s; handle requests "
-                        "concurrently, answer "
-                        "unknown functions with `info`, and flush each line"
-                    )
+            await self.ping()
 
     def _give_up(self, why: str) -> None:
         self._broken = self._broken or {"broken": f"{_describe_program(self._command)} {why}"}
@@ -312,6 +329,9 @@ class _Session:
     async def send(self, target: Mapping[str, Any], fields: Mapping[str, Any]) -> Mapping[str, Any]:
         self._target = {"client": self._number, **target}
         return await self._program.send(self._target, fields)
+
+    async def ping(self) -> str | None:
+        return await self._program.ping()
 
     async def close(self) -> None:
         if self._target is not None:

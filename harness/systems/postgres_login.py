@@ -24,7 +24,8 @@ async def build_login(cluster: Cluster) -> str:
     endpoints = get_endpoints(cluster)
     words = {
         "port": str(endpoints.get_port(PORT)),
-        "options": f"-c search_path={SCHEMA_NAME}",
+        "options": f"-c search_path={SCHEMA_NAME},public",
+        "client_encoding": "UTF8",  # a database in SQL_ASCII would return keys as bytes
         "sslmode": "require" if endpoints.has_tls else None,
         "sslcert": endpoints.certificate,
         "sslkey": endpoints.key,

@@ -135,7 +135,9 @@ class Redis(System):
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         if options.adopted and self.ports:
             first = options.nodes[0]
-            self._has_sentinels = await _fetch_master_address(cluster, first, TIMEOUT_SECONDS) is not None
+            self._has_sentinels = any(
+                [await _fetch_master_address(cluster, node, TIMEOUT_SECONDS) for node in options.nodes]
+            )
             if get_endpoints(cluster).has_tls or await redis_admin.read_password(cluster, first):
                 self._has_sentinels = False
             try:

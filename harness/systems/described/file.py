@@ -49,7 +49,7 @@ REQUESTS_BY_WORKLOAD: Mapping[str, Sequence[str]] = {
     "wr": ("execute_one_shot_transaction",),
 }
 
-COMMAND_PLACEHOLDERS = ("node", "number", "address", "port", "data", "nodes", "addresses", "first")
+COMMAND_PLACEHOLDERS = ("node", "number", "address", "port", "data", "nodes", "addresses", "first", "here")
 
 Meaning = Literal["ok", "missing", "mismatch", "fail", "redirect"]
 _Responses = int | str | list[int | str]
@@ -58,6 +58,20 @@ _Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
 _Count = Annotated[int, msgspec.Meta(ge=1)]
 _Fault = Literal["crash", "power cut"]
 
+_SCRIPT_SUFFIXES = (
+    ".js",
+    ".mjs",
+    ".cjs",
+    ".ts",
+    ".py",
+    ".rb",
+    ".php",
+    ".sh",
+    ".exs",
+    ".jar",
+    ".java",
+    ".dll",
+)
 _OK_STATUSES = (200, 201, 204)
 _ONLY_FOR: Mapping[str, Sequence[str]] = {
     "missing": ("read", "delete", "scan", "read_counter_value", "dequeue"),
@@ -305,18 +319,35 @@ class _Reader:
         return self._split_command(top.command, "command", is_local=top.image is None)
 
     def _split_command(self, text: str, key: str, *, is_local: bool = True) -> list[str]:
-        """Split a command into words. It runs in another directory, so the names of files become absolute."""
+        """Split a command into words. It runs in another directory, so the names of programs become
+        absolute."""
         try:
             words = shlex.split(text)
         except ValueError as error:
             raise self._fail(key, str(error).lower()) from error
         if not words:
             raise self._fail(key, "it is empty")
-        paths = [os.path.abspath(os.path.join(self._directory, word)) for word in words]
-        return [
-            path if is_local and os.path.isfile(path) and (number or os.sep in word) else word
-            for number, (word, path) in enumerate(zip(words, paths, strict=True))
+        here = os.path.abspath(self._directory)
+        located = [
+            self._locate_program(word, is_first=not number) if is_local else word
+            for number, word in enumerate(words)
         ]
+        return [word.replace("{here}", here) for word in located]
+
+    def _locate_program(self, word: str, *, is_first: bool) -> str:
+        """Return the absolute path if the word names a program or a script beside the file, and else the
+        word.
+
+        Other files stay relative to the node's directory. The nodes would otherwise share the user's data.
+        """
+        path = os.path.abspath(os.path.join(self._directory, word))
+        is_script = not is_first and word.endswith(_SCRIPT_SUFFIXES)
+        return (
+            path
+            if os.path.isfile(path)
+            and (is_script or (os.sep in word and (is_first or os.access(path, os.X_OK))))
+            else word
+        )
 
     def _list_options(self, top: _File) -> dict[str, Any]:
         def locate(path: str) -> str:

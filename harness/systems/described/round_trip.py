@@ -1,106 +1,164 @@
-"""Verifies, before a run, that a client returns what it has written.
+"""Verifies, before a run, that a system file or a client program reports the system's responses correctly.
 
-A wrong path or decoding in a system file would otherwise make every read look like a lost write.
+A wrong path or status would otherwise make every read look like a lost write. The checks use one node and no
+faults, so a system that fails them would hardly be worth a run either.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from splitbrain.harness.systems import Options, System, format_log_tail
+from splitbrain.harness.systems import Options, System, client_program, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.http import UnexpectedResponse, format_json
 from splitbrain.harness.worlds import Cluster, SetupError
 
-_VALUE = 12
-_ATTEMPT_SECONDS = 2.0
+_VALUE, _OTHER = 12, 13
+_ATTEMPT_SECONDS = 3.0
 _MISTAKE_SECONDS = 5.0
 """How long an unexpected response may last. A node may send one while it starts."""
 _POLL_SECONDS = 0.1
-_REMEDY = 'set `value` to where the response has it, or decode = ["json"] if it is stored as text'
+_WHERE = 'set `value` to where the response has it, or decode = ["json"] if it is stored as text'
 
-
-class _NotYet(Indeterminate):
-    """A write is not visible yet."""
+_Step = Callable[[Any], Awaitable[None]]
 
 
 async def verify_client(system: System, cluster: Cluster, options: Options, timeout: float) -> None:
-    """Write a key and a queue on the first node, and read them back. Raises SetupError."""
+    """Try each of the client's functions on the first node, with keys of its own. Raises SetupError."""
     node = options.nodes[0]
-    prefix = f"splitbrain/{uuid.uuid4().hex[:8]}/"
-    key = f"{prefix}check"
 
-    def require(name: str, found: Any, expected: Any, *, absent: Any = ...) -> None:
-        if found == absent:
-            raise _NotYet(f"`{name}` does not find what was written")
-        if found != expected:
-            remedy = (
-                ""
-                if options.client
-                else f"; {_REMEDY if expected is not None else 'list that response under `missing`'}"
-            )
-            raise SetupError(
-                f"{system.name}: `{name}` returned {format_json(found)} instead of "
-                f"{format_json(expected)}{remedy}"
-            )
-
-    async def read_missing_key(client: Any) -> None:
-        require("read", await client.read(f"{prefix}missing"), None)
-
-    async def read_key(client: Any) -> None:
-        require("read", await client.read(key), _VALUE, absent=None)
-
-    async def scan_keys(client: Any) -> None:
-        require("scan", list((await client.scan(prefix)).values()), [_VALUE], absent=[])
-
-    async def dequeue_element(client: Any) -> None:
-        if (
-            element := await client.dequeue(f"{prefix}queue")
-        ) is None:  # an earlier attempt may have taken it
-            await client.enqueue(f"{prefix}queue", _VALUE)
-        require("dequeue", element, _VALUE, absent=None)
-
-    async def write_key(client: Any) -> None:
-        await client.write(key, _VALUE)
-
-    for methods, step in (
-        (("read",), read_missing_key),
-        (("write",), write_key),
-        (("write", "read"), read_key),
-        (("write", "scan"), scan_keys),
-        (("enqueue", "dequeue"), dequeue_element),
-    ):
-
-        async def attempt(
-            methods: tuple[str, ...] = methods, step: Callable[[Any], Awaitable[None]] = step
-        ) -> None:
+    async def attempt(methods: Collection[str], step: _Step) -> None:
+        if options.client:
+            client = await client_program.open_client(options.client, cluster, node)
+        else:
             client = await system.open_key_value_client(cluster, options, node)
-            try:
-                if all(hasattr(client, name) for name in methods):
-                    await step(client)
-            finally:
-                await client.close()
+        try:
+            if all(hasattr(client, name) for name in methods):
+                await step(client)
+        finally:
+            await client.close()
 
-        await _repeat_until_done(attempt, cluster, node, timeout)
+    steps = _Steps("the client" if options.client else system.name, has_table=not options.client)
+    for methods, step in steps.list_steps(system.promises(options)):
+        await _repeat_until_done(partial(attempt, methods.split(), step), cluster, node, timeout)
+
+
+class _Steps:
+    """The checks. Each may be repeated, and raises Indeterminate while a write may still become visible."""
+
+    def __init__(self, name: str, *, has_table: bool) -> None:
+        self._name = name
+        self._has_table = has_table
+        self._prefix = f"splitbrain/{uuid.uuid4().hex[:8]}/"
+        self._key = f"{self._prefix}keys/check"
+        self._numbers = itertools.count()
+
+    def list_steps(self, workloads: Collection[str]) -> Iterator[tuple[str, _Step]]:
+        """Yield each step with the methods that it needs."""
+        yield "read", self._read_missing_key
+        yield "write", lambda client: client.write(self._key, _VALUE)
+        yield "write read", self._read_written_key
+        yield "write scan", self._scan_keys
+        yield "write cas", self._compare_and_set
+        yield "write delete", lambda client: client.delete(self._key)
+        yield "write read delete", self._read_deleted_key
+        yield "add", lambda client: client.add(f"{self._prefix}counter", 1)
+        yield "add read_counter_value", self._read_counter
+        yield "generate_unique_id", self._generate_ids
+        yield "enqueue dequeue", self._dequeue_element
+        if "wr" in workloads:
+            yield "execute_one_shot_transaction", partial(self._execute_transaction, "w", _VALUE)
+        if "append" in workloads:
+            yield "execute_one_shot_transaction", partial(self._execute_transaction, "append", [_VALUE])
+
+    def _fail(self, what: str, remedy: str) -> SetupError:
+        return SetupError(f"{self._name}: {what}" + f"; {remedy}" * self._has_table)
+
+    def _require(self, method: str, found: Any, expected: Any, remedy: str = _WHERE) -> None:
+        if found != expected:
+            raise self._fail(
+                f"`{method}` returned {format_json(found)} instead of {format_json(expected)}", remedy
+            )
+
+    def _make_key(self) -> str:
+        return f"{self._prefix}fresh{next(self._numbers)}"
+
+    async def _read_missing_key(self, client: Any) -> None:
+        self._require("read", await client.read(self._make_key()), None, "list that response under `missing`")
+
+    async def _read_written_key(self, client: Any) -> None:
+        if (found := await client.read(self._key)) is None:
+            raise Indeterminate("`read` does not find what `write` has written")
+        self._require("read", found, _VALUE)
+
+    async def _read_deleted_key(self, client: Any) -> None:
+        if (found := await client.read(self._key)) == _VALUE:
+            raise Indeterminate("`read` still finds what `delete` has removed")
+        self._require("read", found, None, "list that response under `missing`")
+
+    async def _scan_keys(self, client: Any) -> None:
+        if not (found := await client.scan(f"{self._prefix}keys/")):
+            raise Indeterminate("`scan` does not find what `write` has written")
+        self._require("scan", list(found.values()), [_VALUE])
+
+    async def _compare_and_set(self, client: Any) -> None:
+        key = self._make_key()
+        await client.write(key, _VALUE)
+        for wrong in (_OTHER, None):
+            with suppress(Refused):
+                if await client.cas(key, wrong, _OTHER):
+                    what = (
+                        f"`cas` succeeded although it expected {format_json(wrong)} and the value "
+                        f"was {_VALUE}"
+                    )
+                    raise self._fail(
+                        what, "set `mismatch`, or `value` to where the response says true or false"
+                    )
+        if not await client.cas(key, _VALUE, _OTHER):
+            raise UnexpectedResponse(f"{self._name}: `cas` failed although it expected the right value")
+
+    async def _read_counter(self, client: Any) -> None:
+        if not await client.read_counter_value(f"{self._prefix}counter"):
+            raise Indeterminate("`read_counter_value` does not find what `add` has added")
+
+    async def _generate_ids(self, client: Any) -> None:
+        first, second = [await client.generate_unique_id(f"{self._prefix}ids") for _ in range(2)]
+        if first == second:
+            raise self._fail(f"`generate_unique_id` returned {format_json(first)} twice in a row", _WHERE)
+
+    async def _dequeue_element(self, client: Any) -> None:
+        queue = f"{self._prefix}queue"
+        if (element := await client.dequeue(queue)) is None:  # an earlier attempt may have taken it
+            await client.enqueue(queue, _VALUE)
+            raise Indeterminate("`dequeue` does not find what `enqueue` has added")
+        self._require("dequeue", element, _VALUE)
+
+    async def _execute_transaction(self, function: str, expected: Any, client: Any) -> None:
+        write = [function, key := self._make_key(), _VALUE]
+        found = await client.execute_one_shot_transaction([write, ["r", key, None]])
+        self._require("execute_one_shot_transaction", found, [write, ["r", key, expected]])
 
 
 async def _repeat_until_done(
     attempt: Callable[[], Awaitable[None]], cluster: Cluster, node: str, timeout: float
 ) -> None:
     loop = asyncio.get_running_loop()
-    began = expected = loop.time()
+    began = plausible = loop.time()
     while True:
         try:
             async with asyncio.timeout(_ATTEMPT_SECONDS):
                 return await attempt()
         except UnexpectedResponse as error:
-            if loop.time() - expected > _MISTAKE_SECONDS:
+            if loop.time() - plausible > _MISTAKE_SECONDS:
                 raise SetupError(str(error)) from error
         except (Refused, Indeterminate, OSError) as error:
-            expected = loop.time()
+            plausible = loop.time()
             if loop.time() - began > timeout or not cluster.is_process_running(node):
                 why = str(error) or "it does not answer"
                 raise SetupError(

@@ -28,7 +28,7 @@ from splitbrain.harness.worlds.docker.compose_file import (
     find_compose_command,
     format_project_name,
 )
-from splitbrain.harness.worlds.docker.engine import Engine
+from splitbrain.harness.worlds.docker.engine import RUN, Engine
 from splitbrain.harness.worlds.guarded import start_guarded
 from splitbrain.harness.worlds.real import dial_guard
 from splitbrain.harness.worlds.real.threads import run_on_thread
@@ -66,6 +66,8 @@ class ComposeCluster(AdoptedCluster):
         self._tell = tell
         self._others: dict[str, str] = {}
         """The container of each service that is not a node."""
+        self._contacted: set[str] = set()
+        """The nodes and services to which the harness has connected."""
         self._lock = ExitStack()
         self._assertion_directories = {
             node: self._directory / node / "assertions" for node in replicas if has_assertions
@@ -79,6 +81,7 @@ class ComposeCluster(AdoptedCluster):
             directory.mkdir()
             directory.chmod(0o777)  # the container may run as any user
         await self._await_exclusive_use()
+        await run_on_thread(self._check_outside_storage)
         await self._start_hub_with_engine_socket((), self.run_name)
         await self._start_project()
         containers = await self._await_healthy_containers()
@@ -106,6 +109,24 @@ class ComposeCluster(AdoptedCluster):
                 has_told = True
             await asyncio.sleep(_POLL_SECONDS)
 
+    def _check_outside_storage(self) -> None:
+        """Raise SetupError if the project could write to files that one of the user's containers is using."""
+        if not (storage := self._project.list_outside_storage()):
+            return
+        with self._engine.translate_errors("list containers"):
+            running = [one for one in self._engine.api.containers() if RUN not in (one["Labels"] or {})]
+        for container in running:
+            for mount in container["Mounts"]:
+                if used := {mount.get("Source"), mount.get("Name")} & set(storage):
+                    raise SetupError(
+                        f"{self._project.file} can write to {used.pop()}, which the container "
+                        f"{container['Names'][0].removeprefix('/')} is using: stop that, or mount "
+                        "it read-only"
+                    )
+        self._tell(
+            f"the project can write to {', '.join(storage)}, and what it writes there outlasts the run"
+        )
+
     async def _start_project(self) -> None:
         """Run `docker compose up`, and report its progress."""
         assertions = {
@@ -132,7 +153,7 @@ class ComposeCluster(AdoptedCluster):
             for replica, container in (await run_on_thread(self._inspect_project)).items():
                 if container["State"]["Status"] != "created":
                     await run_on_thread(
-                        self._is_ready, replica, container
+                        self._check_readiness, replica, container
                     )  # its error has the container's log
             raise SetupError(f"{self._project.file} does not start: {_read_last_line(log)} (log: {log})")
 
@@ -144,7 +165,7 @@ class ComposeCluster(AdoptedCluster):
             waiting = [
                 replica
                 for replica, container in containers.items()
-                if not await run_on_thread(self._is_ready, replica, container)
+                if not await run_on_thread(self._check_readiness, replica, container)
             ]
             if not waiting:
                 return containers
@@ -166,7 +187,7 @@ class ComposeCluster(AdoptedCluster):
                 for one in self._engine.api.containers(all=True, filters={"label": label})
             }
 
-    def _is_ready(self, replica: Replica, container: Any) -> bool:
+    def _check_readiness(self, replica: Replica, container: Any) -> bool:
         """Return whether the container is up and healthy. Raises SetupError if it never will be."""
         state = container["State"]
         health = (state.get("Health") or {}).get("Status", "healthy")
@@ -214,6 +235,7 @@ class ComposeCluster(AdoptedCluster):
             running = ", ".join(self._addresses)
             raise SetupError(f"{self._project.file} has no running service {node!r}; it has {running}")
         super()._check_has_address(node)
+        self._contacted.add(node)
 
     async def close(self) -> None:
         try:
@@ -223,6 +245,11 @@ class ComposeCluster(AdoptedCluster):
                     (self._directory / service).mkdir(exist_ok=True)
                     (self._directory / service / "log").write_bytes(
                         await run_on_thread(self._read_output, container)
+                    )
+            for service in others.keys() & self._contacted:
+                if await run_on_thread(self._read_container_status, others[service]) != "running":
+                    raise SetupError(
+                        f"{service}, which clients use, stopped during the run: see nodes/{service}/log"
                     )
         finally:
             with self._lock:

@@ -26,6 +26,7 @@ from splitbrain.harness.worlds.docker.engine import IMAGE, RUN
 ASSERTIONS_FILE = "current.jsonl"
 _ASSERTIONS_MOUNT = "/splitbrain-assertions"
 _CONFIG_SECONDS = 60.0
+_NOT_STORAGE = ("/etc/", "/run/", "/var/run/", "/dev/", "/sys/", "/proc/")
 
 
 class Replica(NamedTuple):
@@ -43,6 +44,8 @@ class Project:
     """The Compose file, as the user named it."""
     model: Mapping[str, Any]
     """The output of `docker compose config`."""
+    has_variables: bool
+    """Whether the run's settings have overridden any of the file's variables."""
 
     @property
     def directory(self) -> Path:
@@ -90,20 +93,30 @@ class Project:
                 raise SetupError(f"--services={services}: names {name} twice")
         return names
 
+    def list_outside_storage(self) -> list[str]:
+        """Return the paths and the names of volumes outside the project to which its services can write."""
+        found = []
+        for service in self.services.values():
+            for mount in (one for one in service.get("volumes") or () if not one.get("read_only")):
+                source = mount.get("source", "")
+                volume = (self.model.get("volumes") or {}).get(source) or {}
+                device = (volume.get("driver_opts") or {}).get("device", "tmpfs")
+                if mount["type"] == "bind" and not source.startswith(_NOT_STORAGE):
+                    found.append(source)
+                elif volume.get("external") or device != "tmpfs":
+                    found.append(volume["name"] if volume.get("external") else device)
+        return list(dict.fromkeys(found))
+
     def find_shared_resource(self) -> str | None:
         """Describe something that two runs of the project would share, or return None if there is nothing."""
+        if storage := self.list_outside_storage():
+            return f"it can write to {storage[0]}"
         for name, service in self.services.items():
-            for volume in service.get("volumes") or ():
-                if volume["type"] == "bind" and not volume.get("read_only"):
-                    return f"{name} can write to {volume['source']}"
             if service.get("network_mode") == "host":
                 return f"{name} uses the host's network"
-        for name, volume in (self.model.get("volumes") or {}).items():
-            if volume.get("external") or (volume.get("driver_opts") or {}).get("device", "tmpfs") != "tmpfs":
-                return f"the volume {name} is outside the project"
         for name, network in (self.model.get("networks") or {}).items():
-            if network.get("external") or (network.get("ipam") or {}).get("config"):
-                return f"the network {name} is external or has fixed addresses"
+            if (network.get("ipam") or {}).get("config"):
+                return f"the network {name} has fixed addresses"
         return None
 
     def adapt_to_run(self, run: str, assertions: Mapping[str, Path]) -> dict[str, Any]:
@@ -113,6 +126,7 @@ class Project:
         """
         model = copy.deepcopy(dict(self.model))
         model["name"] = format_project_name(run)
+        self._rename_built_images(model["services"])
         for name, service in model["services"].items():
             self._adapt_service(name, service)
             service["labels"] = {**service.get("labels", {}), RUN: run}
@@ -122,6 +136,8 @@ class Project:
                 service["volumes"] = [*service.get("volumes", ()), mount]
                 output = {ASSERTIONS_VARIABLE: f"{_ASSERTIONS_MOUNT}/{ASSERTIONS_FILE}"}
                 service["environment"] = {**service.get("environment", {}), **output}
+        for network in model.get("networks", {}).values():
+            network.pop("external", None)  # its DNS would mix the run's containers with the user's own
         for resource in [*model.get("networks", {}).values(), *model.get("volumes", {}).values()]:
             if not resource.get("external"):
                 resource.pop("name", None)
@@ -137,11 +153,24 @@ class Project:
         ):
             aliases = [*(attachment or {}).get("aliases", ()), former_name]
             service["networks"][network] = {**(attachment or {}), "aliases": aliases}
-        if "build" in service and "image" not in service:
-            # Compose would name the image after the run's project, and leave one behind for each run.
-            digest = hashlib.sha256(f"{Path(self.file).resolve()} {name}".encode()).hexdigest()[:12]
-            service["image"] = f"splitbrain-compose:{digest}"
-            service["build"]["labels"] = {**service["build"].get("labels", {}), IMAGE: ""}
+
+    def _rename_built_images(self, services: Mapping[str, Any]) -> None:
+        """Name each image after how it is built, unless building it is just what the user's Compose would do.
+
+        Otherwise each run would leave an image behind, and runs with other build arguments would replace each
+        other's image, or the user's own.
+        """
+        for name, service in services.items():
+            if "build" not in service or (
+                "image" in service and not (self.has_variables and "args" in service["build"])
+            ):
+                continue
+            digest = hashlib.sha256(json.dumps([name, service["build"]], sort_keys=True).encode()).hexdigest()
+            former, service["image"] = service.get("image"), f"splitbrain-compose:{digest[:12]}"
+            service["build"] |= {"tags": [], "labels": {**service["build"].get("labels", {}), IMAGE: ""}}
+            for other in services.values():
+                if "build" not in other and other.get("image") == former:
+                    other["image"] = service["image"]
 
 
 def format_project_name(run: str) -> str:
@@ -200,7 +229,12 @@ def _read_project(file: str, path: Path, modified_ns: int, variables: tuple[tupl
             line for line in done.stderr.decode(errors="replace").splitlines() if "level=warn" not in line
         ]
         raise SetupError(f"{file}: Compose rejects it: {' '.join(map(str.strip, lines)).strip()}")
-    project = Project(file, json.loads(done.stdout))
+    project = Project(file, json.loads(done.stdout), bool(variables))
+    for name, service in project.services.items():
+        if any(one.startswith("container:") for one in service.get("volumes_from") or ()):
+            raise SetupError(
+                f"{file}: {name} takes the volumes of a container outside the project; give it its own"
+            )
     if not project.services:
         raise SetupError(f"{file}: it has no services; set COMPOSE_PROFILES if they all have profiles")
     return project

@@ -35,7 +35,7 @@ def test_faults(cluster):
     cluster.pause("n2")
     cluster.pause("n3")
     cluster.resume("n2")
-    assert read("n2") != 0
+    assert cluster.wait_until(lambda: read("n2") == 200)
     with pytest.raises(Indeterminate):
         cluster.client("n3").read("x")
     cluster.resume("n3")
@@ -59,6 +59,15 @@ def test_values(cluster):
     cluster.client("n1").write("x", 41)
     assert cluster.client("n2").read("x") == 42
 
+@pytest.fixture
+def healing(cluster):
+    yield
+    cluster.heal()
+
+def test_waits(cluster, healing):
+    cluster.isolate("n1")
+    cluster.leader(other_than="n1", timeout=0.1)
+
 @pytest.mark.splitbrain(nodez=3)
 def test_misspelled(cluster):
     pass
@@ -68,10 +77,12 @@ def test_misspelled(cluster):
 def test_each_fault_shows_from_outside_and_each_test_leaves_a_report(tmp_path):
     write_example("command", tmp_path)
     (tmp_path / "test_it.py").write_text(FAULTS)
-    done = run([*PYTEST, "-Werror"], tmp_path)
-    assert re.search("1 failed, 1 passed, 1 error", done.stdout), done.stdout
+    done = run([*PYTEST, "-Werror", "--nemesis=kill"], tmp_path)
+    assert re.search("2 failed, 1 passed, 1 error", done.stdout), done.stdout
     assert "assert 41 == 42" in done.stdout
     assert "the marker has no keyword 'nodez'" in done.stdout
+    assert "a scripted test ignores --nemesis=kill" in done.stdout
+    assert read_results(tmp_path / "store/test_waits/latest").outcome == "no liveness"
     failed, passed = tmp_path / "store/test_values/latest", tmp_path / "store/test_faults/latest"
     assert (read_results(failed).outcome, read_results(passed).outcome) == ("invalid", "valid")
     assert "assert 41 == 42" in (failed / "report.html").read_text()
@@ -80,6 +91,12 @@ def test_each_fault_shows_from_outside_and_each_test_leaves_a_report(tmp_path):
     dead = [sorted(state.dead) for state in states if state.dead]
     assert dead[:3] == [["n1"], ["n1", "n2"], ["n2"]]
     assert states[-1].is_fault_free
+
+
+def test_another_plugins_fixture_of_the_same_name_is_kept(tmp_path):
+    (tmp_path / "theirs.py").write_text("import pytest\n@pytest.fixture\ndef cluster():\n    return 'theirs'")
+    (tmp_path / "test_it.py").write_text("def test_it(cluster):\n    assert cluster == 'theirs'")
+    assert "1 passed" in run([*PYTEST, "-ptheirs", "-psplitbrain.harness.plugin"], tmp_path).stdout
 
 
 @pytest.mark.nightly

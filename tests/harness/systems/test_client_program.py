@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain import Indeterminate, Refused, SetupError, VersionedValue
 from splitbrain.harness.systems import client_program
-from tests.support.commands import ROOT, get_only_run, require_programs, run_test, write_example
+from tests.support.commands import ROOT, get_only_run, replace_in, require_programs, run_test, write_example
 
 EXAMPLES = ROOT / "docs" / "examples" / "clients"
 GSON = Path("/usr/share/java/gson.jar")
@@ -112,9 +112,10 @@ def test_a_silent_program_is_reported_and_killed_with_its_children(tmp_path, mon
 def test_a_client_that_breaks_during_the_run_is_not_blamed_on_the_system(tmp_path):
     write_example("client", tmp_path)
     with (tmp_path / "client.js").open("a") as file:
-        file.write("setTimeout(() => { for (;;); }, 5000);")
-    found = get_only_run(run_test(tmp_path, "--system=store.toml", "--time-limit=6"))
-    assert found["outcome"] in ("unknown", "setup failed")
+        file.write("process.stdin.on('data', (text) => { while (`${text}`.includes('\"id\": 100,')); });")
+    replace_in(tmp_path / "store.toml", "nodes = 3", 'nodes = 3\nrecovery = "1s"')
+    found = get_only_run(run_test(tmp_path, "--system=store.toml", "--time-limit=3", "--op-timeout=1"))
+    assert found["outcome"] == "unknown"
     assert "has not answered a ping" in found["summary"]
 
 

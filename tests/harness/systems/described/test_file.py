@@ -93,10 +93,18 @@ def test_a_file_that_does_not_fit_the_run_is_refused(write, text, words, message
 def test_paths_start_at_the_file_and_options_override_it(write, tmp_path):
     write("", "sub/server.js")
     write("", "sub/node")
+    write("", "sub/app.db")
     file = write(
-        'command = "node server.js {data}"\nclient = "./server.js -v"\nassertions = true', "sub/s.toml"
+        'command = "node server.js app.db {here}/x {data}"\nclient = "./server.js -v"\nassertions = true',
+        "sub/s.toml",
     )
-    assert read_description(file).command == ["node", str(tmp_path / "sub/server.js"), "{data}"]
+    assert read_description(file).command == [
+        "node",
+        f"{tmp_path}/sub/server.js",
+        "app.db",
+        f"{tmp_path}/sub/x",
+        "{data}",
+    ]
     options = check(f"--system={file}")
     assert get_option_value(options, "client") == f"{tmp_path}/sub/server.js -v"
     assert get_option_value(options, "assertions")

@@ -210,3 +210,30 @@ def test_a_wrong_table_fails_the_set_up_and_not_the_system(
         with pytest.raises(SetupError) as error:
             asyncio.run(verification)
         assert message in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("table", "message"),
+    [
+        (
+            WRITE + 'cas = { request = "POST /{key}?{old}", body = "{new}" }',
+            "`cas` succeeded although it expected 13",
+        ),
+        (
+            WRITE + 'cas = { request = "POST /{key}?{old}", body = "{new}", value = "succeeded" }',
+            "`cas` failed although",
+        ),
+        ('generate_unique_id = { request = "POST /id", value = "count" }', "returned 1 twice in a row"),
+        (
+            'add = { request = "POST /{key}" }\nread_counter_value = { request = "GET /{key}", value '
+            '= "cuont?" }',
+            "does not find what `add` has added",
+        ),
+    ],
+)
+def test_every_request_is_tried_before_the_run(load, servers, monkeypatch, table, message):
+    monkeypatch.setattr(round_trip, "_MISTAKE_SECONDS", 0.2)
+    monkeypatch.setattr(round_trip, "format_log_tail", lambda *arguments: "")
+    servers.respond = lambda *request: (200, '{"succeeded": false, "count": 1}')
+    with pytest.raises(SetupError, match=message):
+        asyncio.run(round_trip.verify_client(load(table), servers, OPTIONS, 0.5))

@@ -36,7 +36,17 @@ def test_the_example_is_valid_under_faults(tmp_path, route):
 def test_a_hunt_draws_the_setting_and_its_failure_shrinks(tmp_path):
     write_example("command", tmp_path)
     hunt = run(
-        [*SPLITBRAIN, "hunt", "--json", "--system=store.toml", "--nemesis=partition", "--trials=2"], tmp_path
+        [
+            *SPLITBRAIN,
+            "hunt",
+            "--json",
+            "--system=store.toml",
+            "--nemesis=partition",
+            "--interval=3",
+            "--fault-duration=2",
+            "--trials=2",
+        ],
+        tmp_path,
     )
     failed = [one for one in json.loads(hunt.stdout)["runs"] if one["outcome"] == "invalid"]
     assert failed, hunt.stderr

@@ -171,12 +171,22 @@ def test_a_project_that_cannot_serve_gets_one_sentence(engine, example, file, ol
 @pytest.mark.nightly
 def test_a_night_a_hunt_and_shrinking_start_the_project_for_each_run(engine, example):
     (example / "plan.toml").write_text(
-        '[[runs]]\nsystem = "store.toml"\nworkload = "register"\nnemesis = ["kill", "pause"]\ntime-limit = 12'
+        '[[runs]]\nsystem = "store.toml"\nworkload = "register"\nnemesis = ["kill:green", '
+        '"pause:blue"]\ntime-limit = 12'
     )
     night = json.loads(run(engine.inside([*SPLITBRAIN, "night", "--json", "plan.toml"]), example).stdout)
     assert [one["outcome"] for one in night["runs"]] == ["valid", "valid"]
     assert "done" not in (example / "store/summary.md").read_text().partition("<details>")[2]
-    hunt = ["hunt", "--json", "--system=store.toml", "--nemesis=partition", "--time-limit=6", "--trials=2"]
+    hunt = [
+        "hunt",
+        "--json",
+        "--system=store.toml",
+        "--nemesis=partition",
+        "--interval=3",
+        "--fault-duration=2",
+        "--time-limit=8",
+        "--trials=2",
+    ]
     runs = json.loads(run(engine.inside([*SPLITBRAIN, *hunt]), example).stdout)["runs"]
     failed = next(one["path"] for one in runs if one["outcome"] == "invalid")
     assert "add --trust" in run(engine.inside([*SPLITBRAIN, "shrink", failed]), example).stderr
@@ -185,6 +195,15 @@ def test_a_night_a_hunt_and_shrinking_start_the_project_for_each_run(engine, exa
     assert shrunk.returncode == 0, shrunk.stderr
     assert json.loads((example / "small.json").read_text())["names"] == ["red", "green", "blue"]
     assert "1 failed" in run(engine.inside([*PYTEST, "test_small.py"]), example).stdout
+
+
+@pytest.mark.nightly
+def test_files_that_a_running_container_uses_are_left_alone(engine, example, image):
+    replace_in(example / "compose.yaml", "  build: .", '  build: .\n  volumes: [".:/data"]')
+    engine.docker("run", "--detach", "--name=live", f"--volume={example}:/data", image, "sleep", "600")
+    found = run_on_engine(engine, example, "--system=store.toml")
+    engine.docker("rm", "--force", "live")
+    assert "which the container live is using" in found["summary"]
 
 
 # --- Built-in adapters

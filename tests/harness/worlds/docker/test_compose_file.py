@@ -62,7 +62,7 @@ def test_a_run_shares_no_name_or_port_with_the_users_stack():
     [
         ('volumes: ["./conf:/conf:ro"]', "", None),
         ('volumes: ["./data:/data"]', "", "can write to"),
-        ('volumes: ["data:/data"]', "volumes: {data: {external: true}}", "outside the project"),
+        ('volumes: ["data:/data"]', "volumes: {data: {external: true}}", "can write to data"),
         ("", "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}", "fixed addresses"),
     ],
 )
@@ -99,3 +99,14 @@ def test_a_mistake_is_found_without_an_engine(words, message):
         check(*words.split())
     assert message in str(error.value)
     assert "\n" not in str(error.value)
+
+
+def test_a_run_neither_joins_the_users_network_nor_replaces_the_users_image(tmp_path):
+    (tmp_path / "x.yaml").write_text(
+        "services:\n  a: {image: mine, build: {context: ., args: {B: '${B:-0}'}}}\n  b: {image: mine}\n"
+        "networks: {default: {external: true, name: live}}"
+    )
+    first, second = (read_project("x.yaml", {"B": value}).adapt_to_run("r", {}) for value in "12")
+    assert len({"mine", first["services"]["a"]["image"], second["services"]["a"]["image"]}) == 3
+    assert first["services"]["b"]["image"] == first["services"]["a"]["image"]
+    assert not {"external", "name"} & first["networks"]["default"].keys()
