@@ -14,13 +14,13 @@ import asyncio
 import errno
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, SetupError
+from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, Link, SetupError
 from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, Engine
 from splitbrain.harness.worlds.docker.local import SOCKET
@@ -288,6 +288,9 @@ class AdoptedCluster(ContainerCluster):
             if table
             else None
         )
+
+    async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
+        raise InjectionError("the harness has no process of its own in these containers")
 
     def enable_assertions(self) -> None:
         raise SetupError("--assertions: a container that already runs cannot get a variable; use --compose")
