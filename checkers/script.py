@@ -43,7 +43,9 @@ class ScriptOutcome:
             calls = sum(one.f == SCRIPT_CALL for one in done)
             summary = f"The test's assertions held, after {calls} request{'s' * (calls != 1)} of its own."
             return Verdict(checker=self.name, valid="valid", summary=summary)
-        evidence = Evidence(kind="failed-assertion", summary=end["failure"])
+        evidence = Evidence(
+            kind="failed-assertion", summary=end["failure"], details={"kind": end.get("test", "a test")}
+        )
         return Verdict(
             checker=self.name,
             valid="invalid",

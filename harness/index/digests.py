@@ -22,6 +22,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
 from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.workloads import IDLE
 
 FILE = "runs.jsonl"
 """The name of the file in the store."""
@@ -96,7 +97,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         system=test.system,
         version=describe_tested_version(test),
         world=test.world,
-        workload=test.workload,
+        workload=test.name if test.workload == IDLE else test.workload,
         nemesis=test.nemesis,
         options=format_distinguishing_options(_list_non_default_options(test)),
         outcome=results.outcome,

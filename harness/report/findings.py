@@ -159,7 +159,11 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         headline, event.time / 1e9, _get_event_nodes(event), text, affected=affected, reason=reason
     )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
-        ends = sorted((operations.find_operation(op)[1] or op for op in per_key), key=lambda op: op.index)
+        # The evidence of a key may be an earlier violation than the one at which the checker stopped.
+        accused = [op for one in anomaly.verdict.evidence for op in operations.list_events(one.accused)]
+        completions = (operations.find_operation(op)[1] or op for op in (*per_key, *accused))
+        earliest = {op.key: op for op in sorted(completions, key=lambda op: -op.index)}
+        ends = sorted(earliest.values(), key=lambda op: op.index)
         phrase = "violations (of any kind, one counted per key) were in answers"
         finding = replace(finding, affected=tuple(ends), affected_phrase=phrase)
     yield finding

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from itertools import permutations
+from types import MethodType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused
@@ -54,6 +55,9 @@ class ScriptedCluster:
         self._session = session
         self._cut: set[Link] = set()
         self._is_slow = False
+
+    def __repr__(self) -> str:
+        return "cluster"
 
     def others(self, *nodes: str) -> list[str]:
         """Return all nodes except the given ones."""
@@ -332,7 +336,7 @@ class _Client:
         if name.startswith("_"):
             raise AttributeError(name)
 
-        def call(*arguments: Any) -> Any:
+        def call(_: object, *arguments: Any) -> Any:
             __tracebackhide__ = True
 
             async def perform(environment: Environment) -> Any:
@@ -348,8 +352,8 @@ class _Client:
 
             return _call(self._session, self._node, f"{name}({', '.join(map(repr, arguments))})", perform)
 
-        call.__name__ = call.__qualname__ = name
-        return call
+        call.__name__ = name
+        return MethodType(call, self)  # pytest prints a bound method by its name
 
     async def _disconnect(self) -> None:
         client, self._client = self._client, None

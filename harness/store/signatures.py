@@ -44,6 +44,7 @@ BROKEN: Mapping[str, str] = {
 later one. Symptoms that are not listed rank between the transactions and the stale reads."""
 
 _BY_KIND = {kind.lower(): name for one, name in BROKEN.items() if (kind := one.partition(" ")[2])}
+_NAMED_BY_USER = {"script": "The test {} failed", "assertions": "The assertion “{}” failed"}
 _UNLISTED = "transactions"
 _ORDER = {name: place for place, name in reversed(list(enumerate(dict.fromkeys(BROKEN.values()))))}
 
@@ -70,6 +71,8 @@ def list_failure_signatures(results: Results) -> list[str]:
 def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:
     """Return a short name for each kind of anomaly in an invalid verdict's evidence."""
     kinds = [str(one.details["kind"]) for one in verdict.evidence if "kind" in one.details] or [""]
+    if verdict.checker in _NAMED_BY_USER:
+        return [_NAMED_BY_USER[verdict.checker].format(kind[:_NAME_MAX]) for kind in kinds]
     names = [
         BROKEN.get(f"{verdict.checker} {kind}")
         or BROKEN.get(verdict.checker)

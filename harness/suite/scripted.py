@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+import traceback
 from pathlib import Path
 from typing import Any
 
@@ -77,7 +78,9 @@ class ScriptedTestRun:
         """
         if self._session.has_finished:
             return None
-        directory, results = self._session.finish(_describe_outcome(error))
+        directory, results = self._session.finish(
+            {**_describe_outcome(error, self._item.path), "test": self._item.name}
+        )
         ignored = [
             word for word in getattr(self._item.config.option, rerun.GIVEN) if word.startswith(_IGNORED)
         ]
@@ -90,7 +93,7 @@ class ScriptedTestRun:
         )
 
 
-def _describe_outcome(error: BaseException | None) -> dict[str, Any]:
+def _describe_outcome(error: BaseException | None, file: Path) -> dict[str, Any]:
     """Return the value of `script-end`. Only a failed assertion is evidence against the system."""
     if error is None:
         return {"failure": None}
@@ -98,9 +101,13 @@ def _describe_outcome(error: BaseException | None) -> dict[str, Any]:
         "Timeout"
     )  # pytest-timeout
     if isinstance(error, AssertionError) or (isinstance(error, pytest.fail.Exception) and not is_aborted):
-        text = re.sub(r"\x1b\[[\d;]*m", "", str(error))
+        text = re.sub(r"\x1b\[[\d;]*m", "", str(error)).partition("\n +  where")[0] or "an assertion failed"
+        for frame in [one for one in traceback.extract_tb(error.__traceback__) if one.filename == str(file)][
+            -1:
+        ]:
+            text = f"At {file.name}:{frame.lineno}: {text}\n(the line is `{frame.line}`)"
         return {
-            "failure": text[:_FAILURE_MAX] or "an assertion failed",
+            "failure": text[:_FAILURE_MAX],
             "timeout": isinstance(error, WaitTimeout),
         }
     return {"unfinished": f"{type(error).__name__}: {error}"[:_FAILURE_MAX]}

@@ -148,7 +148,8 @@ class TableClient:
                 return rule.meaning, response
         # A server that is starting or has no quorum may well answer with 5xx.
         kind = UnexpectedResponse if response.status < 500 else Indeterminate
-        raise kind(f"{request.place} does not list the response {_describe_response(response)}")
+        hint = f"; add redirect = {response.status} to [http]" if 300 <= response.status < 400 else ""
+        raise kind(f"{request.place} does not list the response {_describe_response(response)}{hint}")
 
 
 def find_named_node(cluster: Cluster, text: str) -> str | None:

@@ -1,6 +1,6 @@
 """Verifies, before a run, that a system file or a client program reports the system's responses correctly.
 
-A wrong path or status would otherwise make every read look like a lost write. The checks use one node and no
+A wrong path or status would otherwise make every read look like a lost write. The checks use no
 faults, so a system that fails them would hardly be worth a run either.
 """
 
@@ -30,10 +30,9 @@ _Step = Callable[[Any], Awaitable[None]]
 
 
 async def verify_client(system: System, cluster: Cluster, options: Options, timeout: float) -> None:
-    """Try each of the client's functions on the first node, with keys of its own. Raises SetupError."""
-    node = options.nodes[0]
+    """Try each of the client's functions, with keys of its own. Raises SetupError."""
 
-    async def attempt(methods: Collection[str], step: _Step) -> None:
+    async def attempt(node: str, methods: Collection[str], step: _Step) -> None:
         if options.client:
             client = await client_program.open_client(options.client, cluster, node)
         else:
@@ -45,8 +44,12 @@ async def verify_client(system: System, cluster: Cluster, options: Options, time
             await client.close()
 
     steps = _Steps("the client" if options.client else system.name, has_table=not options.client)
-    for methods, step in steps.list_steps(system.promises(options)):
-        await _repeat_until_done(partial(attempt, methods.split(), step), cluster, node, timeout)
+    first, *others = options.nodes
+    checks = [(first, *one) for one in steps.list_steps(system.promises(options))]
+    # Followers may answer differently, for example with a redirection.
+    checks += [(node, *checks[number][1:]) for node in others for number in (0, 1)]
+    for node, methods, step in checks:
+        await _repeat_until_done(partial(attempt, node, methods.split(), step), cluster, node, timeout)
 
 
 class _Steps:

@@ -35,6 +35,7 @@ _USUAL_SOCKET = "/var/run/docker.sock"
 """The path at which a remote engine's socket is assumed to be on its own host."""
 
 _POLL_SECONDS = 0.1
+_SILENT_SECONDS = 4.0
 _HEALTHY_SECONDS = 10.0
 """How long a healthy container may take to listen. Some health checks pass during an image's set-up."""
 
@@ -82,6 +83,8 @@ class AdoptedCluster(ContainerCluster):
         self._starts = {node: asyncio.Lock() for node in nodes}
         self._restart_watchers: set[asyncio.Task[None]] = set()
         """The tasks that wait for a restart policy to bring a container back."""
+        self.tell: Callable[[str], None] = lambda line: None
+        """Gets lines of progress."""
         self._secrets: dict[tuple[str, str], str] = {}
         self._closed = False
 
@@ -257,16 +260,21 @@ class AdoptedCluster(ContainerCluster):
         A container that has passed its health check gets only a few seconds of `timeout`.
         """
         loop, port = asyncio.get_running_loop(), self.endpoints.get_port(usual_port)
-        deadline = loop.time() + (min(timeout, _HEALTHY_SECONDS) if self._found[node].is_healthy else timeout)
+        began, has_told = loop.time(), False
+        timeout = min(timeout, _HEALTHY_SECONDS) if self._found[node].is_healthy else timeout
         while self.is_process_running(node):
             listeners = await run_on_thread(self._list_listeners, node)
             if listeners is None or (port, False) in listeners:
                 break
-            if loop.time() > deadline:
-                if (port, True) in listeners:
-                    return f"{node} listens on port {port} only at localhost, not at 0.0.0.0"
-                others = ", ".join(str(one) for one, is_local in sorted(listeners) if not is_local)
-                return f"{node} does not listen on port {port}" + (f", but on {others}" if others else "")
+            others = ", ".join(str(one) for one, is_local in sorted(listeners) if not is_local)
+            why = f"{node} does not listen on port {port}" + (f", but on {others}" if others else "")
+            if (port, True) in listeners:
+                why = f"{node} listens on port {port} only at localhost, not at 0.0.0.0"
+            if loop.time() - began > timeout:
+                return why
+            if loop.time() - began > _SILENT_SECONDS and not has_told:
+                self.tell(f"{why}; waiting for up to {timeout:g} s")
+                has_told = True
             await asyncio.sleep(5 * _POLL_SECONDS)
         return None
 

@@ -159,7 +159,7 @@ class Docker(metaclass=KeepsOldNames):
                 "its own service"
             )
         return ComposeCluster(
-            engine, own, run_name, directory, project, replicas, has_assertions=has_assertions, tell=self.tell
+            engine, own, run_name, directory, project, replicas, has_assertions=has_assertions
         )
 
     def get_traffic_shaper_name(self) -> str:
@@ -279,6 +279,8 @@ class Docker(metaclass=KeepsOldNames):
         except BaseException:
             engine.close()
             raise
+        if isinstance(cluster, AdoptedCluster):
+            cluster.tell = self.tell
         cluster.endpoints = self._parse_endpoints()
         cluster.client_files = bundle.list_command_files(
             (self.system_options and self.system_options.client) or ()

@@ -13,7 +13,7 @@ import stat
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -57,13 +57,11 @@ class ComposeCluster(AdoptedCluster):
         replicas: Mapping[str, Replica],
         *,
         has_assertions: bool,
-        tell: Callable[[str], None],
     ) -> None:
-        """Prepare a cluster whose nodes are the keys of `replicas`. `tell` gets lines of progress."""
+        """Prepare a cluster whose nodes are the keys of `replicas`."""
         super().__init__(engine, own, run_name, list(replicas), directory, ())
         self._project = project
         self._replicas = replicas
-        self._tell = tell
         self._others: dict[str, str] = {}
         """The container of each service that is not a node."""
         self._contacted: set[str] = set()
@@ -105,7 +103,7 @@ class ComposeCluster(AdoptedCluster):
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return
             if not has_told:
-                self._tell(f"waiting for another run of {self._project.file}, because {shared}")
+                self.tell(f"waiting for another run of {self._project.file}, because {shared}")
                 has_told = True
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -123,9 +121,7 @@ class ComposeCluster(AdoptedCluster):
                         f"{container['Names'][0].removeprefix('/')} is using: stop that, or mount "
                         "it read-only"
                     )
-        self._tell(
-            f"the project can write to {', '.join(storage)}, and what it writes there outlasts the run"
-        )
+        self.tell(f"the project can write to {', '.join(storage)}, and what it writes there outlasts the run")
 
     async def _start_project(self) -> None:
         """Run `docker compose up`, and report its progress."""
@@ -148,7 +144,7 @@ class ComposeCluster(AdoptedCluster):
                     await asyncio.sleep(_POLL_SECONDS)
                     if time.monotonic() - told > _PROGRESS_SECONDS:
                         told = time.monotonic()
-                        self._tell(f"compose: {_read_last_line(log)}")
+                        self.tell(f"compose: {_read_last_line(log)}")
         if compose.returncode:
             for replica, container in (await run_on_thread(self._inspect_project)).items():
                 if container["State"]["Status"] != "created":
@@ -174,7 +170,7 @@ class ComposeCluster(AdoptedCluster):
                 raise await run_on_thread(self._describe_failure, waiting[0], containers[waiting[0]], why)
             if time.monotonic() - told > _PROGRESS_SECONDS:
                 told = time.monotonic()
-                self._tell(f"waiting for the health check of {', '.join(one.service for one in waiting)}")
+                self.tell(f"waiting for the health check of {', '.join(one.service for one in waiting)}")
             await asyncio.sleep(2 * _POLL_SECONDS)
 
     def _inspect_project(self) -> dict[Replica, Any]:

@@ -242,6 +242,7 @@ class ContainerCluster(DiskFaultCluster):
         """Return what clients need beside libraries: the run's directory, their certificate, and the files of
         `--client`. Debian keeps parts of Java in /etc."""
         paths = [self._directory, *Path("/etc").glob("alternatives"), *Path("/etc").glob("java*")]
+        paths += [Path("/bin")] * bool(self.client_files)  # for `#!/bin/sh`
         return [
             *map(str, paths),
             *filter(None, [self.endpoints.certificate, self.endpoints.key]),

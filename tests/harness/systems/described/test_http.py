@@ -205,7 +205,7 @@ def test_a_wrong_table_fails_the_set_up_and_not_the_system(
     verification = round_trip.verify_client(load(READ + WRITE), servers, OPTIONS, 30.0)
     if message is None:
         asyncio.run(verification)
-        assert [request[1] for request in servers.requests] == ["GET", "PUT", "GET"]
+        assert [request[1] for request in servers.requests] == ["GET", "PUT", "GET", *["GET", "PUT"] * 2]
     else:
         with pytest.raises(SetupError) as error:
             asyncio.run(verification)

@@ -1,6 +1,7 @@
 """Each route from a Compose file to a verdict, with a real engine and the real Compose."""
 
 import json
+import shutil
 import signal
 import subprocess
 import sys
@@ -75,7 +76,10 @@ def test_a_table_of_requests_finds_the_bug_and_services_keep_their_names(engine,
 
 def test_a_client_program_finds_the_bug(engine, example):
     client = ROOT / "harness/cli/examples/client.js"
-    assert "Stale reads" in run_on_engine(engine, example, *STALE, f"--client=node {client}")["symptoms"]
+    shutil.copy(client, example)
+    (example / "launch").write_text("#!/bin/sh\nexec node client.js")
+    (example / "launch").chmod(0o755)
+    assert "Stale reads" in run_on_engine(engine, example, *STALE, "--client=./launch")["symptoms"]
 
 
 SCRIPT = """
@@ -118,7 +122,7 @@ def test_a_scripted_test_needs_no_adapter_and_assertions_survive_a_restart(engin
     (tmp_path / "test_stack.py").write_text(SCRIPT)
     done = run(engine.inside(PYTEST), tmp_path)
     assert "1 failed" in done.stdout, done.stdout
-    assert "assertions: invalid: Always “the path is harmless”" in done.stdout
+    assert "assertions: invalid: Failed: “the path is harmless” on b." in done.stdout
     assert "script: " not in done.stdout
     assert "GET /" in (tmp_path / "store/latest/nodes/proxy/log").read_text()
 
