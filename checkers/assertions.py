@@ -61,9 +61,10 @@ class Assertions:
             )
         evidence = [_describe_failure(one) for one in failed[:_LISTED_MAX]]
         valid: Validity = "invalid" if failed else "valid"
-        summary = (
-            evidence[0].summary if failed else f"None of the nodes' {len(assertions)} assertions failed."
-        )
+        summary = f"None of the nodes' {len(assertions)} assertions failed."
+        if failed:
+            named = [f"“{one['message']}” on {', '.join(one['failed'])}" for one in failed[:_LISTED_MAX]]
+            summary = f"Failed: {'; '.join(named)}."
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
     def _give_up(self, why: str) -> Verdict:

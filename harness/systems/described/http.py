@@ -196,8 +196,8 @@ def _extract_value(request: Request, response: HttpResponse) -> Any:
         if path.endswith("?"):
             return _MISSING
         raise UnexpectedResponse(
-            f'{request.place}: no `{path}` in {_describe_response(response)}; write "{path}?" if it '
-            "may be absent"
+            f"{request.place}: no `{path}` in {_describe_response(response)}; correct the path, or "
+            f'write "{path}?" if it may be absent'
         ) from None
     try:
         return _decode(value, request.decode)
