@@ -154,7 +154,8 @@ def _check_ports(options: Options) -> None:
         return
     if not (usual := getattr(registry.create_system(name), "ports", ())):
         raise WrongOption(
-            f"--{'ports' if ports else 'tls'}: the adapter of {name} cannot change how it connects"
+            f"--{'ports' if ports else 'tls'}: the adapter of {name} cannot change how it connects: "
+            "use --client"
         )
     for port in parse_endpoints(ports, None).ports.keys() - set(usual):
         raise WrongOption(

@@ -6,18 +6,22 @@ write the same row, one is aborted.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.harness.systems import Exemption, Options, Promise, System
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.settings import (
     CONVERGENCE_SECONDS,
     collect_setting_values,
     find_setting_value_error,
 )
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.endpoints import Endpoints, get_endpoints, read_first_variable
 
 LIMITATIONS = "MariaDB documentation, Galera Cluster: Known Limitations"
 ISOLATED = Promise("No transaction overwrites a value that it has not seen", LIMITATIONS, given=False)
@@ -42,8 +46,13 @@ by default since 11.6.2: Galera loses updates with either value."""
 SYNCED_READS = tuple(map(str, range(1, 16, 2)))
 """The values of `wsrep_sync_wait` that have the bit for reads."""
 
-SCHEMA = """CREATE DATABASE splitbrain;
-CREATE TABLE splitbrain.kv (name varchar(200) COLLATE utf8mb4_bin PRIMARY KEY, value longtext NOT NULL);
+_CREATIONS = (
+    "CREATE DATABASE IF NOT EXISTS splitbrain",
+    "CREATE TABLE IF NOT EXISTS splitbrain.kv "
+    "(name varchar(200) COLLATE utf8mb4_bin PRIMARY KEY, value longtext NOT NULL)",
+)
+SCHEMA = f"""{_CREATIONS[0]};
+{_CREATIONS[1]};
 FLUSH PRIVILEGES;
 CREATE USER splitbrain;
 GRANT ALL ON *.* TO splitbrain;
@@ -68,6 +77,7 @@ class Galera(System):
 
     name = "galera"
     settings = tuple(SETTINGS)
+    ports: Sequence[int] = (3306,)
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         promised = {"append": COMMITTED, "wr": COMMITTED, "bank": ISOLATED, "long-fork": ISOLATED}
@@ -120,8 +130,25 @@ class Galera(System):
         program = [*(options.agent or ["mariadbd"]), "--no-defaults", *arguments]
         await cluster.start(node, ["sh", "-c", START, "sh", *program], {}, user="mysql")
 
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        async def explain_not_ready(node: str) -> str:
+            try:
+                for statement in _CREATIONS if node == options.nodes[0] else ():
+                    await _run_query(cluster, node, statement)
+            except Refused as error:
+                if "Access denied" in str(error):
+                    raise SetupError(
+                        f"cannot log in to {node} with MARIADB_ROOT_PASSWORD: {error}"
+                    ) from error
+                raise
+            return ""
+
+        if options.adopted:
+            await await_nodes(cluster, timeout, explain_not_ready)
+        await super().await_ready(cluster, options, timeout)
+
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
-        return await _run_query(cluster, options.nodes[0], "SELECT VERSION()")
+        return (await _run_query(cluster, options.nodes[0], "SELECT VERSION()"))[0]
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees the full cluster and is synced."""
@@ -129,13 +156,15 @@ class Galera(System):
             "SELECT variable_value FROM information_schema.global_status WHERE variable_name IN "
             "('wsrep_cluster_size', 'wsrep_local_state_comment') ORDER BY variable_name"
         )
-        wanted = f"{len(options.nodes)}\nSynced"
-        return all([await _run_query(cluster, node, query) == wanted for node in options.nodes])
+        wanted = [str(len(options.nodes)), "Synced"]
+        with suppress(Refused, Indeterminate, TimeoutError):
+            return all([await _run_query(cluster, node, query) == wanted for node in options.nodes])
+        return False
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.galera_client import MariaClient  # its library may be missing
 
-        return await cluster.create_client_in_network(MariaClient, cluster.address(node), at=node)
+        return await cluster.create_client_in_network(MariaClient, *await _find_login(cluster, node), at=node)
 
     def get_fault_duration_seconds(self, options: Options) -> float:
         return 10.0  # a silent node is suspected after 5 s
@@ -159,11 +188,24 @@ def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
     return (Exemption("power cut", FLUSH),) if "2" in flushes else ()
 
 
-async def _run_query(cluster: Cluster, node: str, query: str) -> str:
-    """Return the output of a query on the node's server, or "" if it fails."""
-    command = ["mariadb", "--no-defaults", f"--host={cluster.address(node)}", "--user=splitbrain"]
-    told = await cluster.run(node, [*command, "--connect-timeout=2", "-Ne", query], timeout=4)
-    return told.stdout.decode().strip()
+async def _find_login(cluster: Cluster, node: str) -> tuple[str, Endpoints, str | None]:
+    """Return the node's address and endpoints, and root's password if a user's container has it."""
+    password = await read_first_variable(cluster, ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"))
+    return cluster.address(node), get_endpoints(cluster), password
+
+
+async def _run_query(cluster: Cluster, node: str, query: str) -> list[str]:
+    """Return the first column of a query's rows. Raises Refused, Indeterminate or TimeoutError."""
+    from splitbrain.harness.systems.galera_client import MariaAdminSession  # its library may be missing
+
+    async with asyncio.timeout(4):
+        login = await _find_login(cluster, node)
+        session = await cluster.create_client_in_network(MariaAdminSession, *login, at=node)
+        try:
+            rows: list[str] = await session.query(query)
+            return rows
+        finally:
+            await session.close()
 
 
 KNOWN = (

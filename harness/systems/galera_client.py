@@ -9,6 +9,7 @@ import pymysql
 from pymysql.constants import CLIENT, ER
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 TIMEOUT_SECONDS = 10
 """Longer than an operation's timeout. It frees the thread of a client that the harness has abandoned."""
@@ -27,21 +28,8 @@ class MariaClient:
     """A workload's client, with one connection. Implements `KV` and `InteractiveTransactions`, and stores
     values as JSON."""
 
-    def __init__(self, address: str) -> None:
-        try:
-            self._connection = pymysql.connect(
-                host=address,
-                user="splitbrain",
-                database="splitbrain",
-                autocommit=True,
-                client_flag=CLIENT.FOUND_ROWS,  # count matched rows, also unchanged ones
-                ssl_disabled=True,  # loading certificates would take most of the time
-                connect_timeout=2,
-                read_timeout=TIMEOUT_SECONDS,
-                write_timeout=TIMEOUT_SECONDS,
-            )
-        except pymysql.Error as error:
-            raise Refused(str(error)) from error
+    def __init__(self, address: str, endpoints: Endpoints = USUAL, root_password: str | None = None) -> None:
+        self._connection = _connect(address, endpoints, root_password, "splitbrain")
 
     def read(self, key: str) -> Any:
         rows = self._execute("SELECT value FROM kv WHERE name = %s", key).fetchall()
@@ -96,3 +84,44 @@ class MariaClient:
                 return [value for _, value in cursor.fetchall()] == ["Primary"]
         except pymysql.Error:
             return False
+
+
+class MariaAdminSession:
+    """A connection that the adapter uses for its own queries."""
+
+    def __init__(self, address: str, endpoints: Endpoints, root_password: str | None) -> None:
+        self._connection = _connect(address, endpoints, root_password, None)
+
+    def query(self, statement: str) -> list[str]:
+        """Run a statement, and return the first column of its rows."""
+        try:
+            with self._connection.cursor() as cursor:
+                cursor.execute(statement)
+                return [str(row[0]) for row in cursor.fetchall()]
+        except pymysql.Error as error:
+            raise Indeterminate(str(error)) from error
+
+    def close(self) -> None:
+        if self._connection.open:
+            self._connection.close()
+
+
+def _connect(address: str, endpoints: Endpoints, root_password: str | None, database: str | None) -> Any:
+    """Log in as root if its password is known, and else as the user that the adapter creates."""
+    try:
+        return pymysql.connect(
+            host=address,
+            port=endpoints.get_port(3306),
+            user="root" if root_password else "splitbrain",
+            password=(root_password or "").encode(),  # the library would encode it as Latin-1
+            database=database,
+            autocommit=True,
+            client_flag=CLIENT.FOUND_ROWS,  # count matched rows, also unchanged ones
+            ssl=endpoints.get_tls_context(),
+            ssl_disabled=not endpoints.has_tls,  # loading certificates would take most of the time
+            connect_timeout=2,
+            read_timeout=TIMEOUT_SECONDS,
+            write_timeout=TIMEOUT_SECONDS,
+        )
+    except pymysql.Error as error:
+        raise Refused(str(error)) from error

@@ -21,9 +21,11 @@ from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail, mongodb_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.mongodb_login import build_uri
 from splitbrain.harness.systems.mongodb_settings import get_setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.endpoints import get_endpoints
 
 LINEARIZABLE = Promise(
     "Reads and writes of one document are linearizable", 'MongoDB manual, Read Concern "linearizable"'
@@ -73,6 +75,7 @@ class MongoDB(System):
     settings = None
     """`mongodb_settings` lists them."""
     choices = mongodb_settings.OWN
+    ports: Sequence[int] = (PORT,)
     operations = ("step-down", "reconfiguration", "compaction", "fsync")
     search_space = mongodb_settings.SEARCH_SPACE
 
@@ -160,15 +163,13 @@ class MongoDB(System):
         await asyncio.gather(*map(initiate_replica_set, _list_replica_sets(options)))
         if _is_sharded(options):
             await self._set_up_sharding(cluster, options)
-        else:  # a transaction cannot create a collection in 4.2
+        else:
+            await _create_collection(cluster, options)
 
-            async def create_collection() -> None:
-                primary = await _find_primary(cluster, options, _list_replica_sets(options)[0])
-                # Unlike `create`, this succeeds if an earlier attempt has made the collection.
-                index = {"createIndexes": "kv", "indexes": [{"key": {"_id": 1}, "name": "_id_"}]}
-                await _run_command(cluster, primary, PORT, index, database="splitbrain")
-
-            await _retry_setup_step(cluster, create_collection)
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        if options.adopted and not _is_sharded(options):
+            await _prepare_existing_replica_set(cluster, options)
+        await super().await_ready(cluster, options, timeout)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return str((await _run_command(cluster, options.nodes[0], PORT, {"buildInfo": 1}))["version"])
@@ -197,11 +198,17 @@ class MongoDB(System):
         from splitbrain.harness.systems.mongodb_client import MongoKV  # its library may be missing
 
         first = _list_replica_sets(options)[0]
-        uri = f"mongodb://{first.format_seed_list(cluster, options)}/?replicaSet={first.name}&"
-        if _is_sharded(options):
-            uri = f"mongodb://{cluster.address(node)}:{PORT}/?"
-        uri += f"retryWrites={get_setting(options, 'retry_writes')}&heartbeatFrequencyMS=1000"
-        uri += "&serverSelectionTimeoutMS=2000&socketTimeoutMS=1500"
+        uri = await build_uri(
+            cluster,
+            [node] if _is_sharded(options) else options.nodes,
+            PORT,
+            retryWrites=get_setting(options, "retry_writes"),
+            heartbeatFrequencyMS=1000,
+            serverSelectionTimeoutMS=2000,
+            socketTimeoutMS=1500,
+            # The driver discovers the name of a user's replica set.
+            **({} if _is_sharded(options) or options.adopted else {"replicaSet": first.name}),
+        )
         concerns = get_setting(options, "write_concern"), _choose_read_concern(options)
         return await cluster.create_client_in_network(
             MongoKV, uri, *concerns, options.reads == "stale", at=node
@@ -277,6 +284,10 @@ class MongoDB(System):
                     copy[f"{one.name}/{document['_id']}"] = VersionedValue(document["value"], version)
         return copy
 
+    def get_fault_duration_seconds(self, options: Options) -> float:
+        # A user's replica set has the default election timeout of 10 s.
+        return 20.0 if options.adopted else super().get_fault_duration_seconds(options)
+
     def get_max_recovery_seconds(self, options: Options) -> float:
         return 60.0  # a mongos of 4.2 looks for primaries every 30 s
 
@@ -302,6 +313,36 @@ class MongoDB(System):
             await _retry_setup_step(
                 cluster, partial(_run_command, cluster, options.nodes[0], PORT, command, timeout=30)
             )
+
+
+async def _create_collection(cluster: Cluster, options: Options) -> None:
+    """Create the clients' collection in the only replica set. In 4.2, a transaction cannot create it."""
+
+    async def create() -> None:
+        primary = await _find_primary(cluster, options, _list_replica_sets(options)[0])
+        # Unlike `create`, this succeeds if an earlier attempt has made the collection.
+        index = {"createIndexes": "kv", "indexes": [{"key": {"_id": 1}, "name": "_id_"}]}
+        await _run_command(cluster, primary, PORT, index, database="splitbrain")
+
+    await _retry_setup_step(cluster, create)
+
+
+async def _prepare_existing_replica_set(cluster: Cluster, options: Options) -> None:
+    """Verify that the user's servers admit the clients and are a replica set, and create the collection."""
+    first, endpoints = options.nodes[0], get_endpoints(cluster)
+    if endpoints.key != endpoints.certificate:
+        raise SetupError("MongoDB's driver needs the certificate and its key in one file: give --tls=FILE")
+
+    async def verify_membership() -> None:
+        status = await _run_command(cluster, first, PORT, {"isMaster": 1})
+        if not ("setName" in status or status.get("isreplicaset")):
+            raise SetupError(
+                f"{first} is not in a replica set: start it with --replSet, and initiate the set"
+            )
+        await _run_command(cluster, first, PORT, {"replSetGetStatus": 1})
+
+    await _retry_setup_step(cluster, verify_membership)
+    await _create_collection(cluster, options)
 
 
 def _get_mongod_command(options: Options) -> Sequence[str]:
@@ -341,10 +382,17 @@ async def _call_admin_method(
     """
     from splitbrain.harness.systems.mongodb_client import MongoAdminClient  # its library may be missing
 
+    uri = await build_uri(
+        cluster,
+        [node],
+        port,
+        directConnection="true",
+        serverSelectionTimeoutMS=1000,
+        socketTimeoutMS=30000,
+        readPreference="secondaryPreferred",
+    )
     async with asyncio.timeout(timeout):
-        administrator = await cluster.create_client_in_network(
-            MongoAdminClient, cluster.address(node), port, at=node
-        )
+        administrator = await cluster.create_client_in_network(MongoAdminClient, uri, at=node)
         try:
             return await getattr(administrator, method)(*arguments)
         finally:
@@ -375,6 +423,11 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
             await step()
             return
         except _FAILURES as error:
+            if "requires authentication" in str(error):
+                raise SetupError(
+                    "MongoDB needs a login: set MONGO_INITDB_ROOT_USERNAME and MONGO_INITDB_ROOT_PASSWORD in "
+                    "a node's environment"
+                ) from error
             if loop.time() > deadline or "PyMongo requires" in str(error):
                 raise SetupError(f"the cluster did not form: {str(error) or 'timeout'}") from error
         await asyncio.sleep(0.2)

@@ -132,9 +132,8 @@ class MongoKV(metaclass=KeepsOldNames):
 class MongoAdminClient:
     """A direct connection to one MongoDB process, which the adapter uses for administrative commands."""
 
-    def __init__(self, address: str, port: int) -> None:
-        uri = f"mongodb://{address}:{port}/?directConnection=true&serverSelectionTimeoutMS=1000"
-        self._driver = _get_shared_client(f"{uri}&socketTimeoutMS=30000&readPreference=secondaryPreferred")
+    def __init__(self, uri: str) -> None:
+        self._driver = _get_shared_client(uri)
 
     def run_command(self, database: str, command: Mapping[str, Any]) -> Any:
         """Run a command on the database, and return the reply. The command and the reply are in MongoDB's

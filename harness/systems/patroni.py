@@ -19,8 +19,10 @@ from splitbrain.harness.systems import (
     Exemption,
     Options,
     Promise,
+    await_nodes,
     patroni_settings,
     postgres,
+    postgres_login,
     postgres_settings,
 )
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -31,7 +33,7 @@ from splitbrain.harness.systems.patroni_settings import RETRY as RETRY
 from splitbrain.harness.systems.patroni_settings import TTL as TTL
 from splitbrain.harness.systems.patroni_settings import list_database_nodes
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 
 MODES = "Patroni documentation, Replication modes"
 PORT = 8008
@@ -60,7 +62,7 @@ class Patroni(postgres.Postgres):
     """The adapter for a PostgreSQL cluster whose failover Patroni manages."""
 
     name = "patroni"
-    ports = ()
+    ports = (postgres_login.PORT, PORT)
     choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}
     operations = ("switchover", "restart", "reinitialize", "reload", "checkpoint", "vacuum")
     search_space = patroni_settings.SEARCH_SPACE
@@ -147,6 +149,22 @@ class Patroni(postgres.Postgres):
             ]
         await cluster.start(node, command, {}, user="postgres")
 
+    async def _prepare_existing_cluster(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        primary = ""
+
+        async def explain_not_ready(node: str) -> str:
+            nonlocal primary
+            role = json.loads(await _call_rest_api(cluster, node, "GET", "patroni")).get("role")
+            primary = node if role in ("master", "primary") else primary
+            return "" if primary else "Patroni has no primary"
+
+        await await_nodes(cluster, timeout, explain_not_ready)
+        ttl = json.loads(await _call_rest_api(cluster, primary, "GET", "config")).get("ttl", 0)
+        if int(ttl) > patroni_settings.get_ttl_seconds(options):  # the recovery bound would be too short
+            raise SetupError(f"the leader's key lasts {ttl} s: say so with --setting=ttl={ttl}")
+        is_asynchronous = _is_parameter_off(options, "synchronous_commit")
+        await postgres.prepare_existing_primary(cluster, primary, timeout, is_asynchronous=is_asynchronous)
+
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         response = await _call_rest_api(cluster, options.nodes[0], "GET", "patroni")
         return str(json.loads(response)["patroni"]["version"])
@@ -162,7 +180,8 @@ class Patroni(postgres.Postgres):
             with suppress(Refused, Indeterminate, TimeoutError, ValueError):
                 response = await _call_rest_api(cluster, node, "GET", "cluster", timeout=1.5)
                 members = json.loads(response)["members"]
-                votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
+                leaders = [_find_member_node(cluster, one) for one in members if one["role"] == "leader"]
+                votes.append(next(iter(leaders), None))
 
         await asyncio.gather(
             *map(record_reported_leader, filter(cluster.is_process_running, list_database_nodes(options)))
@@ -219,6 +238,12 @@ class Patroni(postgres.Postgres):
     def get_max_recovery_seconds(self, options: Options) -> float:
         # A failover, and a rewind of the old primary.
         return max(TTL, patroni_settings.get_ttl_seconds(options)) + 30.0
+
+
+def _find_member_node(cluster: Cluster, member: Mapping[str, Any]) -> str | None:
+    """Return the node of a member in Patroni's list. A user's members need not have the nodes' names."""
+    names = member["name"], member.get("host")
+    return next((node for node in cluster.nodes if node in names or cluster.address(node) in names), None)
 
 
 def _is_parameter_off(options: Options, parameter: str) -> bool:

@@ -166,9 +166,13 @@ class Postgres(System):
         )
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        if options.adopted and self.ports:
-            await _prepare_existing_server(cluster, options, timeout)
+        if options.adopted:
+            await self._prepare_existing_cluster(cluster, options, timeout)
         await super().await_ready(cluster, options, timeout)
+
+    async def _prepare_existing_cluster(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        is_asynchronous = _is_parameter_off(options, "synchronous_commit")
+        await prepare_existing_primary(cluster, options.nodes[0], timeout, is_asynchronous=is_asynchronous)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return await query_first_row(cluster, options.nodes[0], "SHOW server_version")
@@ -206,9 +210,14 @@ class Postgres(System):
         return 15.0  # the server replays its log from the last checkpoint
 
 
-async def _prepare_existing_server(cluster: Cluster, options: Options, timeout: float) -> None:
-    """Create the clients' table in a schema of its own, and verify what the promises assume."""
-    primary, deadline = options.nodes[0], asyncio.get_running_loop().time() + timeout
+async def prepare_existing_primary(
+    cluster: Cluster, primary: str, timeout: float, *, is_asynchronous: bool
+) -> None:
+    """Create the clients' table in a schema of its own, and verify what the promises assume.
+
+    `is_asynchronous` says whether the promises allow for `synchronous_commit=off`.
+    """
+    deadline = asyncio.get_running_loop().time() + timeout
     while True:
         try:
             [(is_standby, commit)] = await run_query(
@@ -224,7 +233,7 @@ async def _prepare_existing_server(cluster: Cluster, options: Options, timeout: 
             await asyncio.sleep(0.2)
     if is_standby:
         raise SetupError(f"{primary} is a standby: name the primary first")
-    if commit == "off" and not _is_parameter_off(options, "synchronous_commit"):
+    if commit == "off" and not is_asynchronous:
         raise SetupError(f"{primary} commits asynchronously: say so with --setting=synchronous_commit=off")
     schema = re.sub("CREATE (TABLE|SEQUENCE)", r"\g<0> IF NOT EXISTS", SCHEMA)
     await run_query(cluster, primary, f"CREATE SCHEMA IF NOT EXISTS {postgres_login.SCHEMA_NAME}; {schema}")

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from splitbrain.harness.worlds import Cluster, ClusterOfContainers
-from splitbrain.harness.worlds.endpoints import get_endpoints
+from splitbrain.harness.worlds.endpoints import get_endpoints, read_first_variable
 
 PORT = 5432
 SCHEMA_NAME = "splitbrain"
 """The schema of the clients' table, which keeps it apart from the user's own tables."""
 
 _VARIABLES = {
-    "user": ("POSTGRES_USER", "POSTGRESQL_USERNAME"),
-    "password": ("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD"),
+    "user": ("POSTGRES_USER", "POSTGRESQL_USERNAME", "PATRONI_SUPERUSER_USERNAME"),
+    "password": ("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD", "PATRONI_SUPERUSER_PASSWORD"),
     "dbname": ("POSTGRES_DB", "POSTGRESQL_DATABASE"),
 }
-"""The variables of Docker's official image, and of Bitnami's."""
+"""The variables of Docker's official image, of Bitnami's, and of Patroni."""
 
 
 async def build_login(cluster: Cluster) -> str:
@@ -31,9 +31,7 @@ async def build_login(cluster: Cluster) -> str:
         "sslkey": endpoints.key,
     }
     for word, names in _VARIABLES.items():
-        words[word] = next(
-            filter(None, [await cluster.read_variable(cluster.nodes[0], name) for name in names]), None
-        )
+        words[word] = await read_first_variable(cluster, names)
     return " ".join(f"{word}={_quote(value)}" for word, value in words.items() if value is not None)
 
 

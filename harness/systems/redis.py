@@ -133,7 +133,7 @@ class Redis(System):
         await cluster.start(node, ["sh", "-c", server], {})
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        if options.adopted and self.ports:
+        if options.adopted:
             first = options.nodes[0]
             self._has_sentinels = any(
                 [await _fetch_master_address(cluster, node, TIMEOUT_SECONDS) for node in options.nodes]

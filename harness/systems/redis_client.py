@@ -160,11 +160,7 @@ class DirectRedisKV(RedisKV):
                 socket_timeout=ANSWER_SECONDS,
                 socket_connect_timeout=ANSWER_SECONDS / 4,
                 retry=Retry(NoBackoff(), 0),
-                ssl=endpoints.has_tls,
-                ssl_cert_reqs="none",
-                ssl_check_hostname=False,
-                ssl_certfile=endpoints.certificate,
-                ssl_keyfile=endpoints.key,
+                **build_tls_arguments(endpoints),
             )
             try:
                 if cast(Any, self._master.role())[0] == b"master":
@@ -173,6 +169,19 @@ class DirectRedisKV(RedisKV):
                 why = str(error)
             self.close()
         raise Refused(f"no master: {why}")
+
+
+def build_tls_arguments(endpoints: Endpoints) -> dict[str, Any]:
+    """Return redis-py's keyword arguments for the TLS of `endpoints`."""
+    if not endpoints.has_tls:
+        return {}
+    return {
+        "ssl": True,
+        "ssl_cert_reqs": "none",
+        "ssl_check_hostname": False,
+        "ssl_certfile": endpoints.certificate,
+        "ssl_keyfile": endpoints.key,
+    }
 
 
 def _decode_json_value(value: bytes | None) -> Any:

@@ -28,7 +28,7 @@ from splitbrain.harness.systems.redis import (
     get_server_command,
 )
 from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, send_command
-from splitbrain.harness.systems.redis_client import ANSWER_SECONDS, RedisKV
+from splitbrain.harness.systems.redis_client import ANSWER_SECONDS, RedisKV, build_tls_arguments
 from splitbrain.harness.systems.redis_search import CLUSTER_SEARCH_SPACE
 from splitbrain.harness.systems.redis_topology import (
     ClusterView,
@@ -38,6 +38,7 @@ from splitbrain.harness.systems.redis_topology import (
     find_member_node_name,
 )
 from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds.endpoints import USUAL, Endpoints, get_endpoints
 
 if TYPE_CHECKING:
     from splitbrain.harness.history import VersionedValue
@@ -82,7 +83,7 @@ class RedisCluster(Redis):
     replicas."""
 
     name = "redis-cluster"
-    ports = ()
+    ports = (PORT,)
     search_space = CLUSTER_SEARCH_SPACE
     settings = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
 
@@ -170,10 +171,11 @@ class RedisCluster(Redis):
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         addresses = tuple(cluster.address(other) for other in nearest_first)
+        login = get_endpoints(cluster), await redis_admin.read_password(cluster, node)
         return KeyPrefixClient(
             TAG,
             await cluster.create_client_in_network(
-                ClusterKV, addresses, get_required_replica_acks(options), at=node
+                ClusterKV, addresses, get_required_replica_acks(options), *login, at=node
             ),
         )
 
@@ -310,21 +312,35 @@ class RedisCluster(Redis):
 
 
 @cache
-def _get_shared_client(addresses: tuple[str, ...]) -> redis.RedisCluster:
+def _get_shared_client(
+    addresses: tuple[str, ...], endpoints: Endpoints, password: str | None
+) -> redis.RedisCluster:
     """Return the cached redis-py cluster client for these addresses. The workload's clients share it, because
     creating one is slow."""
-    nodes = [ClusterNode(one, 6379) for one in addresses]
-    return redis.RedisCluster(startup_nodes=nodes, retry=Retry(NoBackoff(), 0), socket_timeout=ANSWER_SECONDS)
+    nodes = [ClusterNode(one, endpoints.get_port(PORT)) for one in addresses]
+    return redis.RedisCluster(
+        startup_nodes=nodes,
+        retry=Retry(NoBackoff(), 0),
+        socket_timeout=ANSWER_SECONDS,
+        password=password,
+        **build_tls_arguments(endpoints),
+    )
 
 
 class ClusterKV(RedisKV):
     """A workload's client of a Redis Cluster. It follows the nodes' redirections to the master that owns a
     key."""
 
-    def __init__(self, addresses: tuple[str, ...], replicas: int = 0) -> None:
+    def __init__(
+        self,
+        addresses: tuple[str, ...],
+        replicas: int = 0,
+        endpoints: Endpoints = USUAL,
+        password: str | None = None,
+    ) -> None:
         self._replicas = replicas
         try:
-            self._cluster = _get_shared_client(addresses)
+            self._cluster = _get_shared_client(addresses, endpoints, password)
         except (RedisError, RedisClusterException) as error:
             raise Refused(f"no cluster: {error}") from error
 

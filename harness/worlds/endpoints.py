@@ -1,4 +1,4 @@
-"""How clients reach a system that the harness has not configured: its ports, and whether it speaks TLS.
+"""How clients reach a system that the harness has not configured: its ports, TLS and passwords.
 
 The containers are the user's own, and clients address them by IP address, so certificates are not verified.
 """
@@ -8,16 +8,18 @@ from __future__ import annotations
 import os
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
+
+from splitbrain.harness.worlds import Cluster, ClusterOfContainers
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoints:
     """The parsed values of `--ports` and `--tls`."""
 
-    ports: Mapping[int, int] = field(default_factory=dict)
+    ports: Mapping[int, int] = field(default_factory=dict, hash=False)
     """The actual port for each usual one that differs."""
     has_tls: bool = False
     certificate: str | None = None
@@ -39,6 +41,19 @@ USUAL = Endpoints()
 def get_endpoints(cluster: object) -> Endpoints:
     """Return the cluster's endpoints. `Cluster.connect` applies them itself, but a client library cannot."""
     return getattr(cluster, "endpoints", USUAL)
+
+
+async def read_first_variable(cluster: Cluster, names: Sequence[str]) -> str | None:
+    """Return the value of the first of `names` that is set in a node's container, or None.
+
+    All nodes are searched, because often only the first primary has the variables that create a user.
+    """
+    if isinstance(cluster, ClusterOfContainers):
+        for node in cluster.nodes:
+            for name in names:
+                if value := await cluster.read_variable(node, name):
+                    return value
+    return None
 
 
 def parse_endpoints(ports: str | None, tls: str | None) -> Endpoints:

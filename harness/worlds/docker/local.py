@@ -20,6 +20,7 @@ SOCKET = "/run/docker.sock"
 """The path at which the engine's socket is mounted in the hub."""
 
 _TIMEOUT_SECONDS = 120.0
+_PAUSE_ATTEMPTS = 3
 _HEADER = struct.Struct(">BxxxL")
 """The header of each frame of output: stdout or stderr, and the length."""
 _CHUNK_BYTES = 1 << 16
@@ -49,7 +50,14 @@ class LocalEngine:
         self._request("POST", f"/containers/{container}/kill?signal={signal}")
 
     def pause(self, container: str) -> None:
-        self._request("POST", f"/containers/{container}/pause")
+        for attempts_left in reversed(range(_PAUSE_ATTEMPTS)):
+            try:
+                self._request("POST", f"/containers/{container}/pause")
+                return
+            except EngineError as error:
+                # runc gives up and thaws the container if one of its processes is slow to freeze.
+                if "unable to freeze" not in str(error) or not attempts_left:
+                    raise
 
     def unpause(self, container: str) -> None:
         self._request("POST", f"/containers/{container}/unpause")

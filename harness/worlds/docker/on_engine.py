@@ -206,12 +206,14 @@ class ContainerCluster(DiskFaultCluster):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
             tls = self.endpoints.get_tls_context()
-            return await loop.create_connection(
-                factory, sock=sock, ssl=tls, server_hostname=node if tls else None
-            )
         except BaseException:
             sock.close()
             raise
+        # The transport owns the socket from here on. Closing it during a cancelled handshake would free a
+        # descriptor that the event loop still watches.
+        return await loop.create_connection(
+            factory, sock=sock, ssl=tls, server_hostname=node if tls else None
+        )
 
     def _open_connection_through_hub(self, address: str, port: int) -> socket.socket:
         """Open a TCP connection to a node, relayed by a process in the helper container (the hub).

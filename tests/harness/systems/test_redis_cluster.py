@@ -33,7 +33,7 @@ def test_an_error_of_reloading_the_slots_does_not_refuse_a_write_that_was_sent(
     down = errors.ClusterDownError("the cluster is down")
     down.__context__ = errors.TimeoutError() if was_sent else None
     monkeypatch.setattr(
-        redis_cluster, "_get_shared_client", lambda _: Mock(execute_command=Mock(side_effect=down))
+        redis_cluster, "_get_shared_client", lambda *_: Mock(execute_command=Mock(side_effect=down))
     )
     with pytest.raises(outcome):
         redis_cluster.ClusterKV(()).write("x", 1)

@@ -12,7 +12,9 @@ from typing import Any
 
 import pytest
 
+from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker import images
+from splitbrain.harness.worlds.docker.compose_file import find_compose_command
 from splitbrain.harness.worlds.docker.engine import Engine
 from splitbrain.harness.worlds.real import bundle
 from tests.harness.worlds.docker.private_engine import PrivateEngine
@@ -94,3 +96,11 @@ def other_image(tmp_path: Path) -> Callable[..., Path]:
         return folder
 
     return make
+
+
+@pytest.fixture(scope="module")
+def compose(engine):
+    try:
+        find_compose_command()
+    except SetupError as error:
+        pytest.skip(str(error))

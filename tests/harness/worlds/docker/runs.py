@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.harness.worlds.docker.private_engine import PrivateEngine
+from tests.support.commands import get_only_run, run_test
 
 ROOT = Path(__file__).parents[4]
 
@@ -50,3 +51,7 @@ def cuts(engine: PrivateEngine) -> list[str]:
         engine.inside([sys.executable, "-c", code]), cwd=ROOT, capture_output=True, text=True, check=True
     )
     return [line for line in listed.stdout.splitlines() if "splitbrain" in line]
+
+
+def run_on_engine(engine, directory, *options):
+    return get_only_run(run_test(directory, *options, prefix=engine.inside([])))

@@ -95,3 +95,26 @@ def build_postgres(engine_url, name):
         f"{versions[-1]}/lib/{one}.so" for one in ("plpgsql", "dict_snowball", "libpqwalreceiver")
     ]
     build(engine_url, name, script=POSTGRES, directories=directories)
+
+
+def describe_host_service(engine_url, programs, script, **variables):
+    """Return a Compose service that runs `script` with this machine's programs, which it mounts read-only.
+
+    The test's directory is at /tls.
+    """
+    found = [shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin") for program in programs]
+    if None in found:
+        pytest.skip(f"{programs[found.index(None)]} is not installed")
+    build(engine_url, "host")
+    prefixes = {os.path.dirname(os.path.dirname(path)) for path in found} - {"/", "/usr"}
+    settings = ["/etc/alternatives", *glob.glob("/etc/java*"), *glob.glob("/etc/ld.so.cache")]
+    mounted = ["/usr", "/bin", "/lib", *prefixes, *settings]
+    search_path = [*map(os.path.dirname, found), "/usr/bin", *glob.glob("/usr/lib/postgresql/*/bin")]
+    return {
+        "image": "host",
+        "init": True,
+        "working_dir": "/tmp",
+        "command": ["sh", "-ec", script.replace("$", "$$")],
+        "volumes": [".:/tls:ro", *(f"{path}:{path}:ro" for path in mounted)],
+        "environment": {"PATH": ":".join(search_path), **variables},
+    }

@@ -11,18 +11,15 @@ from pathlib import Path
 import antithesis
 import pytest
 
-from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker.compose_file import find_compose_command
 from tests.harness.worlds.docker import stand_ins
+from tests.harness.worlds.docker.runs import run_on_engine
 from tests.support.commands import (
     PYTEST,
     ROOT,
     SPLITBRAIN,
     build_environment,
-    get_only_run,
     replace_in,
     run,
-    run_test,
     write_example,
 )
 
@@ -33,14 +30,6 @@ STALE = (
     "--rate=60",
     "--setting=READS=local",
 )
-
-
-@pytest.fixture(scope="module")
-def compose(engine):
-    try:
-        find_compose_command()
-    except SetupError as error:
-        pytest.skip(str(error))
 
 
 @pytest.fixture(scope="module")
@@ -61,10 +50,6 @@ def _leaves_nothing(engine):
 
 def list_leftovers(engine):
     return [*engine.left(), *engine.docker("volume", "ls", "--quiet").stdout.split()]
-
-
-def run_on_engine(engine, directory, *options):
-    return get_only_run(run_test(directory, *options, prefix=engine.inside([])))
 
 
 def test_a_table_of_requests_finds_the_bug_and_services_keep_their_names(engine, example):
@@ -211,80 +196,3 @@ def test_files_that_a_running_container_uses_are_left_alone(engine, example, ima
 
 
 # --- Built-in adapters
-
-
-@pytest.fixture
-def certificate(tmp_path):
-    """Write server.pem and server.key, which serve as the authority's, the servers' and the client's."""
-    command = (
-        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 -out "
-        "server.pem -keyout server.key"
-    )
-    subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
-    return "--tls=server.pem,server.key"
-
-
-def write_services(directory, services, **rest):
-    (directory / "compose.yaml").write_text(json.dumps({"services": services, **rest}))
-
-
-@pytest.mark.nightly
-def test_etcd_on_another_port_with_tls(engine, compose, tmp_path, certificate):
-    stand_ins.build(engine.url, "etcd", ["etcd"], stand_ins.ETCD)
-    names = ("one", "two", "three")
-    variables = {
-        "ETCD_INITIAL_CLUSTER": ",".join(f"{name}=http://{name}:2380" for name in names),
-        "ETCD_LISTEN_PEER_URLS": "http://0.0.0.0:2380",
-        "ETCD_LISTEN_CLIENT_URLS": "https://0.0.0.0:4001",
-        "ETCD_CERT_FILE": "/tls/server.pem",
-        "ETCD_KEY_FILE": "/tls/server.key",
-    }
-    services = {
-        name: {
-            "image": "etcd",
-            "volumes": [".:/tls:ro"],
-            "environment": {
-                **variables,
-                "ETCD_NAME": name,
-                "ETCD_INITIAL_ADVERTISE_PEER_URLS": f"http://{name}:2380",
-                "ETCD_ADVERTISE_CLIENT_URLS": f"https://{name}:4001",
-            },
-        }
-        for name in names
-    }
-    write_services(tmp_path, services)
-    options = ("--system=etcd", "--compose=compose.yaml", "--workload=register", "--nemesis=partition,kill")
-    found = run_on_engine(engine, tmp_path, *options, "--time-limit=30", "--ports=2379:4001", "--tls=on")
-    assert found["outcome"] == "valid", found["summary"]
-
-
-@pytest.mark.nightly
-def test_redis_with_a_password_and_a_client_certificate(engine, compose, tmp_path, certificate):
-    stand_ins.build(engine.url, "redis", ["redis-server"], stand_ins.REDIS)
-    files = {"CERT": "server.pem", "KEY": "server.key", "CA": "server.pem"}
-    variables = {f"REDIS_TLS_{name}_FILE": f"/tls/{file}" for name, file in files.items()}
-    variables |= {"REDIS_PASSWORD": "se cret", "REDIS_TLS_ENABLED": "yes", "REDIS_TLS_PORT_NUMBER": "6380"}
-    write_services(
-        tmp_path, {"cache": {"image": "redis", "volumes": [".:/tls:ro"], "environment": variables}}
-    )
-    options = ("--system=redis", "--compose=compose.yaml", "--workload=register", "--time-limit=4")
-    found = run_on_engine(engine, tmp_path, *options, "--ports=6379:6380", certificate)
-    assert found["outcome"] == "valid", found["summary"]
-
-
-@pytest.mark.nightly
-def test_postgres_with_its_password_in_a_secret(engine, compose, tmp_path):
-    stand_ins.build_postgres(engine.url, "postgres")
-    (tmp_path / "password").write_text("it's\n")
-    variables = {"POSTGRES_USER": "shop", "POSTGRES_PASSWORD_FILE": "/run/secrets/password", "PGPORT": "6432"}
-    service = {"image": "postgres", "environment": variables, "secrets": ["password"]}
-    write_services(tmp_path, {"db": service}, secrets={"password": {"file": "password"}})
-    options = (
-        "--system=postgres",
-        "--compose=compose.yaml",
-        "--workload=set",
-        "--nemesis=kill",
-        "--time-limit=16",
-    )
-    found = run_on_engine(engine, tmp_path, *options, "--ports=5432:6432")
-    assert found["outcome"] == "valid", found["summary"]
