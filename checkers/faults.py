@@ -104,8 +104,8 @@ class FaultEffectiveness:
             )
         if missing and not cut_short:
             return self._build_inadequate_test_verdict(
-                f"No {' and no '.join(missing)} took effect, and there was to be one: this run shows nothing "
-                "of how the system bears it." + _explain_ineffective_faults(done),
+                f"No {' and no '.join(missing)} took effect, so the system was not tested under "
+                "every requested fault." + _explain_ineffective_faults(done),
                 details,
             )
         if not effective:
