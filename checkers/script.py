@@ -13,12 +13,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from splitbrain.harness.faults.timeline import SCRIPT_CALL, SCRIPT_END
+from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL, SCRIPT_END
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
-
-SCRIPT = "script"
-"""The name of a scripted test's nemesis."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from splitbrain.harness.store import (
     TestRecord,
     VerdictSettingsRecord,
 )
+from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
@@ -222,7 +223,7 @@ def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Worklo
             f"this run's record is too old to list the promises of {record.system}: judging it needs the "
             "adapter"
         )
-    if record.workload not in (*workloads.get_workload_class_paths(), workloads.IDLE):
+    if record.workload not in (*workloads.get_workload_class_paths(), IDLE):
         raise registry.UnknownName(
             f"the workload {record.workload} is not built in, and a report's code is not imported: judge the "
             "history with --model, or if you trust this file, add --trust"
@@ -310,6 +311,13 @@ def copy_adapter_and_workload_sources(directory: Path, test: Test) -> None:
             shutil.copyfile(inspect.getfile(type(part)), directory / name)
 
 
+def list_workload_names() -> list[str]:
+    """Return the names of the built-in workloads."""
+    from splitbrain import workloads
+
+    return list(workloads.get_workload_class_paths())
+
+
 def find_workload(name: str) -> Workload:
     """Return the workload with this name, which may be `module:Class`. Raises `registry.UnknownName`."""
     from splitbrain import workloads
@@ -350,9 +358,10 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     from splitbrain.checkers.assertions import Assertions
     from splitbrain.checkers.faults import FaultEffectiveness
     from splitbrain.checkers.replicas import Replicas
-    from splitbrain.checkers.script import SCRIPT, ScriptOutcome
+    from splitbrain.checkers.script import ScriptOutcome
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.checkers.unpromised import restrict_checker_to_promise
+    from splitbrain.harness.faults.timeline import SCRIPT
     from splitbrain.harness.history import UNSUPPORTED
     from splitbrain.harness.systems import Replicated
     from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT

@@ -48,6 +48,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/cli/__init__.py": OURS,
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
+    "harness/cli/doctor.py": ("harness", "nemesis"),
+    "harness/scripted": ("harness", "nemesis", "workloads"),
     "harness/hunt": ("harness", "nemesis", "workloads"),
     "harness/cli/simulation.py": OURS,
     "harness": ("harness",),

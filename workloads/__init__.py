@@ -44,9 +44,6 @@ def get_workload_class_paths() -> Mapping[str, str]:
     }
 
 
-IDLE = "splitbrain.workloads._idle:Idle"
-"""The built-in workload that only scripted tests have."""
-
 DEFAULT = ("register", "set", "gossip")
 """The workloads that run if none is named. They test the basic promises in under two minutes per nemesis."""
 

@@ -18,10 +18,10 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.script import SCRIPT
 from splitbrain.harness import index, store
 from splitbrain.harness.cli._output import print_error, print_line
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
+from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.hunt import script_extraction
 from splitbrain.harness.hunt.script_injection import build_script_test

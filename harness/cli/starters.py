@@ -113,14 +113,14 @@ def _run_completion_command(
 ) -> int:
     import shtab
 
-    from splitbrain import workloads
     from splitbrain.harness import registry
+    from splitbrain.harness.assembly import list_workload_names
     from splitbrain.harness.faults.kinds import KINDS
 
     names = {
         "--world": list(registry.WORLDS),
         "--system": list(registry.SYSTEMS),
-        "--workload": [*workloads.get_workload_class_paths(), "all"],
+        "--workload": [*list_workload_names(), "all"],
         "--nemesis": [*KINDS, "none", "all", "swarm"],
     }
     for command in commands.choices.values():

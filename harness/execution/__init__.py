@@ -12,7 +12,6 @@ from typing import TextIO
 import msgspec
 
 from splitbrain._compat.renamed import accept_old_names
-from splitbrain.checkers.script import SCRIPT
 from splitbrain.harness import index, store
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
@@ -24,6 +23,7 @@ from splitbrain.harness.assembly import (
 from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
+from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
 from splitbrain.harness.run.checking import (

@@ -22,7 +22,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
 from splitbrain.harness.store.signatures import list_failure_signatures
-from splitbrain.workloads import IDLE
+from splitbrain.harness.store.spec import IDLE
 
 FILE = "runs.jsonl"
 """The name of the file in the store."""

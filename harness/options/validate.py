@@ -155,7 +155,7 @@ def _check_ports(options: Options) -> None:
     if not (usual := getattr(registry.create_system(name), "ports", ())):
         raise WrongOption(
             f"--{'ports' if ports else 'tls'}: the adapter of {name} cannot change how it connects: "
-            "use --client"
+            "write a system file"
         )
     for port in parse_endpoints(ports, None).ports.keys() - set(usual):
         raise WrongOption(
@@ -177,14 +177,14 @@ def _check_client(options: Options) -> None:
 
 def _check_system_file(options: Options) -> None:
     """Raise WrongOption if a system file does not fit the workloads, the world or its Compose file."""
-    from splitbrain import workloads
+    from splitbrain.harness.assembly import list_workload_names
     from splitbrain.harness.store.spec import BaseSpec
     from splitbrain.harness.systems.described.system import DescribedSystem
 
     if (description := resolve.read_system_file(options)) is None:
         return
-    file, known = description.file, workloads.get_workload_class_paths()
-    for name in description.promises.keys() - known.keys():
+    file, known = description.file, list_workload_names()
+    for name in description.promises.keys() - set(known):
         raise WrongOption(f"{file}: promises: no workload {name!r}; there are {', '.join(known)}")
     if (world := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
         raise WrongOption(

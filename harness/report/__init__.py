@@ -29,7 +29,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.checkers.script import SCRIPT
+from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.report import embedded_run, formatting, pages
 from splitbrain.harness.report.run_files import StoredRun, load, read_source_and_config_files
 

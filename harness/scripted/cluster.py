@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused
 from splitbrain.harness.faults.timeline import SCRIPT_CALL
-from splitbrain.harness.scripted.nemesis import PendingOperation, Work
+from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.systems import System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
 from splitbrain.harness.test import Environment
@@ -362,7 +362,7 @@ class _Client:
                 await asyncio.wait_for(client.close(), 1.0)
 
 
-def _call(session: Session, node: str, text: str, work: Work) -> Any:
+def _call(session: Session, node: str, text: str, work: ClusterAction) -> Any:
     """Perform a request of the test, and record it in the history. Its exception is raised in the test."""
     __tracebackhide__ = True
     timeout = session.test.operation_timeout

@@ -10,8 +10,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
 
-from splitbrain.checkers.script import SCRIPT
-from splitbrain.harness.faults.timeline import SCRIPT_CALL, SCRIPT_END
+from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_CALL, SCRIPT_END
 from splitbrain.harness.generator import (
     PENDING,
     Context,
@@ -28,7 +27,7 @@ from splitbrain.nemesis import FaultTiming, compose, list_nemesis_factories
 _KINDS = ("partition", "network", "pause", "kill")
 """The kinds of fault that a test can inject, in the order in which they are healed."""
 
-Work = Callable[[Environment], Awaitable[Any]]
+ClusterAction = Callable[[Environment], Awaitable[Any]]
 
 
 @dataclass
@@ -37,7 +36,7 @@ class PendingOperation:
 
     f: str
     value: Any = None
-    work: Work | None = None
+    work: ClusterAction | None = None
     """What to do instead of the built-in nemesis's operation. Its result is the value of the completion."""
     done: Future[Any] = field(default_factory=Future)
 

@@ -12,10 +12,9 @@ from typing import Any, TextIO, TypeVar
 
 import msgspec
 
-from splitbrain.checkers.script import SCRIPT
 from splitbrain.harness import assembly
 from splitbrain.harness.execution import execute_run
-from splitbrain.harness.faults.timeline import SCRIPT_END
+from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_END
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Environment

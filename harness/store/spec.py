@@ -114,6 +114,9 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """The clocks that a clock fault changes in the ssh world."""
 
 
+IDLE = "splitbrain.workloads._idle:Idle"
+"""The built-in workload that only scripted tests have."""
+
 PLACEMENT_FIELDS = ("image", "compose", "services", "ports", "tls")
 """The fields of `Spec` with which the docker world creates equal nodes for any number of runs."""
 

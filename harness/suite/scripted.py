@@ -27,9 +27,9 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.scripted.cluster import ScriptedCluster, WaitTimeout
 from splitbrain.harness.scripted.session import TIME_LIMIT_SECONDS, RunEnded, Session
+from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.suite.run import explain_failure, record_outcome
 from splitbrain.harness.systems.described import is_system_file
-from splitbrain.workloads import IDLE
 
 MARKER = "splitbrain"
 

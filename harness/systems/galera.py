@@ -10,18 +10,20 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.logins import read_login
 from splitbrain.harness.systems.settings import (
     CONVERGENCE_SECONDS,
     collect_setting_values,
     find_setting_value_error,
 )
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.harness.worlds.endpoints import Endpoints, get_endpoints, read_first_variable
+from splitbrain.harness.worlds.endpoints import Endpoints, get_endpoints
 
 LIMITATIONS = "MariaDB documentation, Galera Cluster: Known Limitations"
 ISOLATED = Promise("No transaction overwrites a value that it has not seen", LIMITATIONS, given=False)
@@ -131,20 +133,8 @@ class Galera(System):
         await cluster.start(node, ["sh", "-c", START, "sh", *program], {}, user="mysql")
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        async def explain_not_ready(node: str) -> str:
-            try:
-                for statement in _CREATIONS if node == options.nodes[0] else ():
-                    await _run_query(cluster, node, statement)
-            except Refused as error:
-                if "Access denied" in str(error):
-                    raise SetupError(
-                        f"cannot log in to {node} with MARIADB_ROOT_PASSWORD: {error}"
-                    ) from error
-                raise
-            return ""
-
         if options.adopted:
-            await await_nodes(cluster, timeout, explain_not_ready)
+            await await_nodes(cluster, timeout, partial(_log_in_and_create_table, cluster))
         await super().await_ready(cluster, options, timeout)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
@@ -188,10 +178,24 @@ def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
     return (Exemption("power cut", FLUSH),) if "2" in flushes else ()
 
 
+async def _log_in_and_create_table(cluster: Cluster, node: str) -> str:
+    """Log in to a user's node, and create the table on the first. Return "", as `await_nodes` expects."""
+    try:
+        for statement in _CREATIONS if node == cluster.nodes[0] else ("SELECT 1",):
+            await _run_query(cluster, node, statement)
+    except Refused as error:
+        if node == cluster.nodes[0] and "Access denied" in str(error):
+            raise SetupError(
+                f"cannot log in to {node}: set MARIADB_ROOT_PASSWORD in its environment ({error})"
+            ) from error
+        raise
+    return ""
+
+
 async def _find_login(cluster: Cluster, node: str) -> tuple[str, Endpoints, str | None]:
     """Return the node's address and endpoints, and root's password if a user's container has it."""
-    password = await read_first_variable(cluster, ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"))
-    return cluster.address(node), get_endpoints(cluster), password
+    login = await read_login(cluster, {"password": ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")})
+    return cluster.address(node), get_endpoints(cluster), login.get("password")
 
 
 async def _run_query(cluster: Cluster, node: str, query: str) -> list[str]:

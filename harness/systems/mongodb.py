@@ -285,7 +285,7 @@ class MongoDB(System):
         return copy
 
     def get_fault_duration_seconds(self, options: Options) -> float:
-        # A user's replica set has the default election timeout of 10 s.
+        # A user's replica set is assumed to have the default election timeout of 10 s.
         return 20.0 if options.adopted else super().get_fault_duration_seconds(options)
 
     def get_max_recovery_seconds(self, options: Options) -> float:
@@ -333,15 +333,27 @@ async def _prepare_existing_replica_set(cluster: Cluster, options: Options) -> N
     if endpoints.key != endpoints.certificate:
         raise SetupError("MongoDB's driver needs the certificate and its key in one file: give --tls=FILE")
 
-    async def verify_membership() -> None:
-        status = await _run_command(cluster, first, PORT, {"isMaster": 1})
-        if not ("setName" in status or status.get("isreplicaset")):
-            raise SetupError(
-                f"{first} is not in a replica set: start it with --replSet, and initiate the set"
-            )
-        await _run_command(cluster, first, PORT, {"replSetGetStatus": 1})
+    async def verify_membership(node: str) -> None:
+        try:
+            status = await _run_command(cluster, node, PORT, {"isMaster": 1})
+            if not ("setName" in status or status.get("isreplicaset")):
+                raise SetupError(
+                    f"{node} is not in a replica set: start it with --replSet, and initiate that"
+                )
+            if status.get("arbiterOnly"):
+                raise SetupError(f"{node} is an arbiter, which has no data: leave it out of the nodes")
+            await _run_command(cluster, node, PORT, {"replSetGetStatus": 1})
+        except Indeterminate as error:
+            # Other nodes reject the login until they have copied the users.
+            if node == first and "authentication" in str(error).lower():
+                raise SetupError(
+                    f"cannot log in to {node} as MONGO_INITDB_ROOT_USERNAME with "
+                    f"MONGO_INITDB_ROOT_PASSWORD: {error}"
+                ) from error
+            raise
 
-    await _retry_setup_step(cluster, verify_membership)
+    for node in options.nodes:
+        await _retry_setup_step(cluster, partial(verify_membership, node))
     await _create_collection(cluster, options)
 
 
@@ -423,11 +435,6 @@ async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]
             await step()
             return
         except _FAILURES as error:
-            if "requires authentication" in str(error):
-                raise SetupError(
-                    "MongoDB needs a login: set MONGO_INITDB_ROOT_USERNAME and MONGO_INITDB_ROOT_PASSWORD in "
-                    "a node's environment"
-                ) from error
             if loop.time() > deadline or "PyMongo requires" in str(error):
                 raise SetupError(f"the cluster did not form: {str(error) or 'timeout'}") from error
         await asyncio.sleep(0.2)

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from splitbrain.harness.systems import (
@@ -150,18 +151,8 @@ class Patroni(postgres.Postgres):
         await cluster.start(node, command, {}, user="postgres")
 
     async def _prepare_existing_cluster(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        primary = ""
-
-        async def explain_not_ready(node: str) -> str:
-            nonlocal primary
-            role = json.loads(await _call_rest_api(cluster, node, "GET", "patroni")).get("role")
-            primary = node if role in ("master", "primary") else primary
-            return "" if primary else "Patroni has no primary"
-
-        await await_nodes(cluster, timeout, explain_not_ready)
-        ttl = json.loads(await _call_rest_api(cluster, primary, "GET", "config")).get("ttl", 0)
-        if int(ttl) > patroni_settings.get_ttl_seconds(options):  # the recovery bound would be too short
-            raise SetupError(f"the leader's key lasts {ttl} s: say so with --setting=ttl={ttl}")
+        await await_nodes(cluster, timeout, partial(_verify_existing_configuration, cluster, options))
+        primary = await _find_primary_by_role(cluster) or options.nodes[0]
         is_asynchronous = _is_parameter_off(options, "synchronous_commit")
         await postgres.prepare_existing_primary(cluster, primary, timeout, is_asynchronous=is_asynchronous)
 
@@ -174,14 +165,15 @@ class Patroni(postgres.Postgres):
 
         A majority is needed because an isolated node may still name an earlier leader.
         """
+        if options.adopted:
+            return await _find_primary_by_role(cluster)
         votes: list[str | None] = []
 
         async def record_reported_leader(node: str) -> None:
             with suppress(Refused, Indeterminate, TimeoutError, ValueError):
                 response = await _call_rest_api(cluster, node, "GET", "cluster", timeout=1.5)
                 members = json.loads(response)["members"]
-                leaders = [_find_member_node(cluster, one) for one in members if one["role"] == "leader"]
-                votes.append(next(iter(leaders), None))
+                votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
 
         await asyncio.gather(
             *map(record_reported_leader, filter(cluster.is_process_running, list_database_nodes(options)))
@@ -236,14 +228,44 @@ class Patroni(postgres.Postgres):
         return patroni_settings.get_ttl_seconds(options) + 10.0
 
     def get_max_recovery_seconds(self, options: Options) -> float:
-        # A failover, and a rewind of the old primary.
-        return max(TTL, patroni_settings.get_ttl_seconds(options)) + 30.0
+        # A failover, and a rewind of the old primary. That takes several loops, by default of 10 s each.
+        return max(TTL, patroni_settings.get_ttl_seconds(options)) + (90.0 if options.adopted else 30.0)
 
 
-def _find_member_node(cluster: Cluster, member: Mapping[str, Any]) -> str | None:
-    """Return the node of a member in Patroni's list. A user's members need not have the nodes' names."""
-    names = member["name"], member.get("host")
-    return next((node for node in cluster.nodes if node in names or cluster.address(node) in names), None)
+async def _find_primary_by_role(cluster: Cluster) -> str | None:
+    """Return the node that calls itself the primary, on the newest timeline if several do.
+
+    This works even if Patroni's members do not have the nodes' names.
+    """
+    timelines: dict[str, int] = {}
+
+    async def record_timeline(node: str) -> None:
+        with suppress(Refused, Indeterminate, TimeoutError, ValueError):
+            status = json.loads(await _call_rest_api(cluster, node, "GET", "patroni", timeout=1.5))
+            if status.get("role") in ("master", "primary") and status.get("state") == "running":
+                timelines[node] = status.get("timeline", 0)
+
+    await asyncio.gather(*map(record_timeline, filter(cluster.is_process_running, cluster.nodes)))
+    return max(timelines, key=timelines.__getitem__, default=None)
+
+
+async def _verify_existing_configuration(cluster: Cluster, options: Options, node: str) -> str:
+    """Raise SetupError if a user's configuration cannot keep the recovery bound.
+
+    Return why the node is not ready, or "" if it is.
+    """
+    configuration = json.loads(await _call_rest_api(cluster, node, "GET", "config"))
+    if (
+        ttl := int(configuration.get("ttl", patroni_settings.DEFAULT_TTL))
+    ) > patroni_settings.get_ttl_seconds(options):
+        raise SetupError(f"the leader's key lasts {ttl} s: say so with --setting=ttl={ttl}")
+    repairs = ("use_pg_rewind", "remove_data_directory_on_diverged_timelines")
+    if len(cluster.nodes) > 1 and not any(map(configuration.get("postgresql", {}).get, repairs)):
+        raise SetupError(
+            "a deposed primary could never rejoin: set postgresql.use_pg_rewind to true in Patroni's dynamic "
+            "configuration"
+        )
+    return "" if await _find_primary_by_role(cluster) else "Patroni has no primary"
 
 
 def _is_parameter_off(options: Options, parameter: str) -> bool:

@@ -22,7 +22,7 @@ from splitbrain.harness.systems import Options, postgres_search, postgres_settin
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.settings import find_forbidden_upgrade_change, find_setting_value_error
 
-_DEFAULT_TTL = 30
+DEFAULT_TTL = 30
 """Patroni's own default, which is assumed in a user's containers."""
 TTL = 20
 """The default lifetime of the leader's key, in seconds. Since 3.2 Patroni raises any lower value to 20."""
@@ -91,7 +91,8 @@ def list_etcd_nodes(options: Options) -> tuple[str, ...]:
 
 def get_ttl_seconds(options: Options) -> int:
     text = (options.extra or {}).get("ttl", "")
-    return int(text) if text.isdecimal() else _DEFAULT_TTL if options.adopted else TTL
+    default = DEFAULT_TTL if options.adopted else TTL
+    return int(text) if text.isdecimal() else default
 
 
 def should_sync_pg_hba(options: Options) -> bool:

@@ -228,7 +228,7 @@ async def prepare_existing_primary(
             if "password" in str(error) or asyncio.get_running_loop().time() > deadline:
                 why = " ".join(str(error).split()) or "it does not answer"
                 raise SetupError(
-                    f"cannot log in to {primary} as POSTGRES_USER with POSTGRES_PASSWORD: {why}"
+                    f"cannot log in to {primary} with POSTGRES_PASSWORD or PATRONI_SUPERUSER_PASSWORD: {why}"
                 ) from error
             await asyncio.sleep(0.2)
     if is_standby:

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from splitbrain.harness.systems.logins import read_login
 from splitbrain.harness.worlds import Cluster, ClusterOfContainers
-from splitbrain.harness.worlds.endpoints import get_endpoints, read_first_variable
+from splitbrain.harness.worlds.endpoints import get_endpoints
 
 PORT = 5432
 SCHEMA_NAME = "splitbrain"
 """The schema of the clients' table, which keeps it apart from the user's own tables."""
 
 _VARIABLES = {
-    "user": ("POSTGRES_USER", "POSTGRESQL_USERNAME", "PATRONI_SUPERUSER_USERNAME"),
-    "password": ("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD", "PATRONI_SUPERUSER_PASSWORD"),
+    "user": ("POSTGRES_USER", "POSTGRESQL_USERNAME"),
+    "password": ("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD"),
     "dbname": ("POSTGRES_DB", "POSTGRESQL_DATABASE"),
 }
-"""The variables of Docker's official image, of Bitnami's, and of Patroni."""
+"""The variables of Docker's official image, and of Bitnami's."""
+_PATRONI_VARIABLES = {"user": ("PATRONI_SUPERUSER_USERNAME",), "password": ("PATRONI_SUPERUSER_PASSWORD",)}
 
 
 async def build_login(cluster: Cluster) -> str:
@@ -30,8 +32,7 @@ async def build_login(cluster: Cluster) -> str:
         "sslcert": endpoints.certificate,
         "sslkey": endpoints.key,
     }
-    for word, names in _VARIABLES.items():
-        words[word] = await read_first_variable(cluster, names)
+    words |= await read_login(cluster, _PATRONI_VARIABLES) or await read_login(cluster, _VARIABLES)
     return " ".join(f"{word}={_quote(value)}" for word, value in words.items() if value is not None)
 
 

@@ -37,7 +37,7 @@ from splitbrain.harness.systems.redis_topology import (
     fetch_cluster_views,
     find_member_node_name,
 )
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints, get_endpoints
 
 if TYPE_CHECKING:
@@ -136,6 +136,11 @@ class RedisCluster(Redis):
         self._migrations = SlotMigrator(sorted(one.slots[0].start for one in members if one.slots), [SLOT])
         self._removed, self._joining = set(), {}
 
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        await super().await_ready(cluster, options, timeout)
+        if options.adopted:
+            await _verify_existing_cluster(cluster, options)
+
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees all nodes as healthy, and every replica is connected to its master.
 
@@ -163,10 +168,12 @@ class RedisCluster(Redis):
         return next((node for node in options.nodes if 2 * named.count(node) > len(options.nodes)), None)
 
     def get_max_recovery_seconds(self, options: Options) -> float:
-        return 15.0
+        # A master that returns stays flagged as failed for two node timeouts.
+        return max(15.0, 4 * _get_node_timeout_seconds(options))
 
     def get_fault_duration_seconds(self, options: Options) -> float:
-        return 8.0  # a master counts as failed after 1 to 2 s, and its replica is elected 1 s later
+        # A master counts as failed after one to two node timeouts, and its replica is elected 1 s later.
+        return max(8.0, 2 * _get_node_timeout_seconds(options) + 2)
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
@@ -309,6 +316,29 @@ class RedisCluster(Redis):
                 if master is not None and master.id not in self._removed and is_known:
                     await send_command(cluster, node, "CLUSTER", "REPLICATE", master.id)
                     self._joining.pop(node, None)
+
+
+def _get_node_timeout_seconds(options: Options) -> float:
+    """Return `cluster-node-timeout`. A user's containers are assumed to have Redis's default."""
+    text = (options.extra or {}).get("cluster-node-timeout", "")
+    default = 15.0 if options.adopted else 1.0
+    return int(text) / 1000 if text.isdecimal() else default
+
+
+async def _verify_existing_cluster(cluster: Cluster, options: Options) -> None:
+    """Raise SetupError if a user's cluster has members that are not nodes, or cannot keep the time bounds."""
+    first = options.nodes[0]
+    for member in (await fetch_cluster_view(cluster, first)).members:
+        if find_member_node_name(cluster, member) is None:
+            raise SetupError(
+                f"no node has the address {member.address}: let the servers announce their own IP"
+            )
+    with suppress(Refused):  # CONFIG may be disabled
+        _, actual = await send_command(cluster, first, "CONFIG", "GET", "cluster-node-timeout")
+        if int(actual) > 1000 * _get_node_timeout_seconds(options):
+            raise SetupError(
+                f"the node timeout is {actual} ms: say so with --setting=cluster-node-timeout={actual}"
+            )
 
 
 @cache

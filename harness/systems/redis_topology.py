@@ -97,7 +97,9 @@ async def fetch_cluster_views(
 
 def find_member_node_name(cluster: Cluster, member: RedisClusterNode | None) -> str | None:
     """Return the name of the node at the member's address."""
-    return next((node for node in cluster.nodes if member and cluster.address(node) == member.address), None)
+    return next(
+        (node for node in cluster.nodes if member and member.address in (cluster.address(node), node)), None
+    )
 
 
 class SlotMigrator:

@@ -1,4 +1,4 @@
-"""How clients reach a system that the harness has not configured: its ports, TLS and passwords.
+"""How clients reach a system that the harness has not configured: its ports, and whether it speaks TLS.
 
 The containers are the user's own, and clients address them by IP address, so certificates are not verified.
 """
@@ -8,11 +8,9 @@ from __future__ import annotations
 import os
 import re
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache
-
-from splitbrain.harness.worlds import Cluster, ClusterOfContainers
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,19 +39,6 @@ USUAL = Endpoints()
 def get_endpoints(cluster: object) -> Endpoints:
     """Return the cluster's endpoints. `Cluster.connect` applies them itself, but a client library cannot."""
     return getattr(cluster, "endpoints", USUAL)
-
-
-async def read_first_variable(cluster: Cluster, names: Sequence[str]) -> str | None:
-    """Return the value of the first of `names` that is set in a node's container, or None.
-
-    All nodes are searched, because often only the first primary has the variables that create a user.
-    """
-    if isinstance(cluster, ClusterOfContainers):
-        for node in cluster.nodes:
-            for name in names:
-                if value := await cluster.read_variable(node, name):
-                    return value
-    return None
 
 
 def parse_endpoints(ports: str | None, tls: str | None) -> Endpoints:

@@ -20,12 +20,14 @@ from tests.support.pages import text_of
 def test_the_page_says_what_is_new_what_is_ongoing_and_what_is_fixed(six_nights: Nights) -> None:
     last = text_of(index.update(six_nights.root))
     assert "1 known bug, no new one" in last
-    assert "Stale reads known Present since 2026-03-04 22:00 with memory 1.3" in last
-    assert "Acknowledged writes were lost fixed Fixed with memory 1.4 on 2026-03-06 22:00" in last
+    assert "Stale reads in memory 1.4 known Present since 2026-03-04 22:00 with memory 1.3" in last
+    assert (
+        "Acknowledged writes were lost in memory 1.3 fixed Fixed with memory 1.4 on 2026-03-06 22:00" in last
+    )
     assert "splitbrain test --system=memory --workload=register --nemesis=partition --seed=7" in last
     third = text_of(six_nights.root / "nights" / "20260304T220000" / "index.html")
     assert "2 new bugs" in third
-    assert "Acknowledged writes were lost new New with memory 1.3" in third
+    assert "Acknowledged writes were lost in memory 1.3 new New with memory 1.3" in third
 
 
 def test_every_link_of_every_page_leads_to_a_file_of_the_store(six_nights: Nights) -> None:

@@ -83,7 +83,7 @@ def test_each_field_of_a_spec_has_one_option() -> None:
 
 def test_each_option_of_a_simulated_night_has_a_sample_and_is_an_option_of_sweep_and_shrink() -> None:
     in_any_world = {option.name for option in options.list_command_options("plan") if not option.world}
-    assert in_any_world - {"speed"} == set(SAMPLES)  # the simulator refuses a speed
+    assert in_any_world - {"speed", "client", "assertions"} == set(SAMPLES)  # the simulator refuses these
     assert (
         set(options.list_option_names("sweep"))
         == set(options.list_option_names("shrink"))

@@ -112,6 +112,7 @@ def test_redis_cluster_on_another_port_with_tls_and_a_password(engine, tmp_path,
     services = dict.fromkeys(names, service)
     services["redis0"] = {**service, "environment": {**service["environment"], "IS_FIRST": "1"}}
     options = ("--system=redis-cluster", "--workload=set", "--nemesis=partition:leader", "--time-limit=16")
+    options += ("--setting=cluster-node-timeout=1000",)
     found = run_services(engine, tmp_path, services, *options, "--ports=6379:7000", certificate)
     assert found["outcome"] in ("valid", "allowed"), found["summary"]
 
@@ -175,7 +176,10 @@ def test_patroni_with_its_own_ports_member_names_and_password(engine, tmp_path):
         "scope": "shop",
         "etcd3": {"hosts": ["etcd:2379"]},
         "restapi": {"listen": "0.0.0.0:8100"},
-        "bootstrap": {"dcs": {"synchronous_mode": True}, "pg_hba": ["host all,replication all all md5"]},
+        "bootstrap": {
+            "dcs": {"synchronous_mode": True, "postgresql": {"use_pg_rewind": True}},
+            "pg_hba": ["host all,replication all all md5"],
+        },
         "postgresql": {
             "listen": "0.0.0.0:6432",
             "data_dir": "/tmp/data",
@@ -197,6 +201,6 @@ def test_patroni_with_its_own_ports_member_names_and_password(engine, tmp_path):
             **{f"PATRONI_{role}_PASSWORD": "se cret" for role in ("SUPERUSER", "REPLICATION")},
         )
     options = ("--system=patroni", "--services=one,two", "--workload=set", "--setting=synchronous_mode=true")
-    options += ("--nemesis=pause:leader", "--interval=3", "--fault-duration=2", "--time-limit=10")
+    options += ("--nemesis=kill:leader", "--time-limit=100", "--rate=10")
     found = run_services(engine, tmp_path, services, *options, "--ports=5432:6432,8008:8100")
     assert found["outcome"] == "valid", found["summary"]

@@ -177,7 +177,7 @@ class Api:
 def cluster(api: Api, own: str, tmp_path: Path) -> AdoptedCluster:
     engine: Any = SimpleNamespace(api=api, translate_errors=lambda what: _quiet(), url="unix://")
     made = AdoptedCluster(engine, SimpleNamespace(), own, ["n1"], tmp_path, ["db"])  # type: ignore[arg-type]
-    made._found = {"n1": ContainerInfo("db", "db", "/", {})}
+    made._found = {"n1": ContainerInfo("db", "db", "/", {}, {}, False)}
     made._attached[HUB] = SimpleNamespace(container=own)  # type: ignore[assignment]
     return made
 
@@ -248,6 +248,9 @@ def test_a_run_that_begins_meanwhile_is_not_cleaned_away(monkeypatch: pytest.Mon
 
         def networks(self, **_: Any) -> list[Any]:
             return list(networks)
+
+        def volumes(self, **_: Any) -> Any:
+            return {"Volumes": None}
 
         def remove_network(self, name: str) -> None:
             removed.append(name)
