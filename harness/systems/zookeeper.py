@@ -140,6 +140,9 @@ class ZooKeeper(System):
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         await super().await_ready(cluster, options, timeout)
         if not options.adopted:
+            # The first leader writes its first snapshot once more, again without a sync.
+            sync = ["sh", "-c", "sync data/version-2/snapshot.*"]
+            await asyncio.gather(*(cluster.run(node, sync) for node in options.nodes))
             await zookeeper_jvm.create_class_data_archive(cluster, options, options.nodes[-1])
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
