@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -55,7 +56,9 @@ def pytest_xdist_auto_num_workers() -> int:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", f"nightly: takes long, and CI has one like it: {NIGHTLY}=1 runs it")
+    config.addinivalue_line(
+        "markers", f"nightly(keep=0): needs {NIGHTLY}=1, except for its first `keep` cases"
+    )
     config.addinivalue_line("markers", "alone: measures time or the machine: nothing else runs beside it")
 
 
@@ -100,12 +103,16 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    cases: Counter[str] = Counter()
     for item in items:
         if not item.path.is_relative_to(HERE):
             continue
         name = item.path.relative_to(HERE)
         if group := next((one for one in GROUPS if name.is_relative_to(one)), None):
             item.add_marker(pytest.mark.xdist_group(group))
-        if item.get_closest_marker("nightly") and NIGHTLY not in os.environ:
-            item.add_marker(pytest.mark.skip(reason=f"takes long: {NIGHTLY}=1 runs it"))
+        if (nightly := item.get_closest_marker("nightly")) and NIGHTLY not in os.environ:
+            function = item.nodeid.partition("[")[0]
+            cases[function] += 1
+            if cases[function] > nightly.kwargs.get("keep", 0):
+                item.add_marker(pytest.mark.skip(reason=f"takes long: {NIGHTLY}=1 runs it"))
     items.sort(key=lambda item: not any(mark.args[0] in GROUPS for mark in item.iter_markers("xdist_group")))

@@ -45,6 +45,7 @@ NEED_NETNS = ("failover", "partition", "links", "soak")
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
+@pytest.mark.nightly(keep=5)
 def test_a_benchmark_runs(name: str, tmp_path: Path) -> None:
     missing = Netns().find_setup_problem() if name in NEED_NETNS else None
     if missing is not None:

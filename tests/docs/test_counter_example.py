@@ -159,6 +159,7 @@ def walk_through(tmp_path_factory: pytest.TempPathFactory) -> WalkThrough:
 
 
 @pytest.mark.xdist_group("walk-through")
+@pytest.mark.nightly
 def test_the_walk_through_does_what_it_says(walk_through: WalkThrough) -> None:
     """`...` stands for anything. If a seed draws something else now, copy the new output into the page."""
     assert [step.command.split()[:2] for step in walk_through.steps] == [
@@ -174,6 +175,7 @@ def test_the_walk_through_does_what_it_says(walk_through: WalkThrough) -> None:
 
 
 @pytest.mark.xdist_group("walk-through")
+@pytest.mark.nightly
 def test_it_shrinks_to_two_additions_which_fail_wherever_they_are_run_again(
     walk_through: WalkThrough,
 ) -> None:

@@ -307,6 +307,7 @@ def test_a_suite_that_does_not_ask_for_the_plugin_has_none_of_it(tmp_path: Path)
     ],
     ids=["folder", "xdist", "pyargs", "their-suite", "splitbrain-test"],
 )
+@pytest.mark.nightly(keep=2)
 def test_however_it_is_started_a_run_has_header_summary_and_a_command_that_repeats_it(
     command: str, tmp_path: Path
 ) -> None:

@@ -102,6 +102,7 @@ FORMATS: dict[str, Callable[[list[Event]], str]] = {
 @pytest.mark.parametrize("name", FORMATS)
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(found=events())
+@pytest.mark.nightly(keep=2)
 def test_the_scanner_reads_what_the_general_reader_reads(
     tmp_path: Path, name: str, found: list[Event]
 ) -> None:
@@ -231,6 +232,7 @@ def test_one_read_may_be_longer_than_all_the_room_for_tokens(tmp_path: Path) -> 
 @pytest.mark.parametrize("name", FORMATS)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(found=events(), data=st.data())
+@pytest.mark.nightly(keep=2)
 def test_damaged_bytes_are_read_as_the_general_reader_reads_them_or_left_to_it(
     tmp_path: Path, name: str, found: list[Event], data: st.DataObject
 ) -> None:

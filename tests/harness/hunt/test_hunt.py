@@ -92,6 +92,7 @@ def test_a_hunt_on_etcd(tmp_path):
     assert "a member saved a snapshot" not in summary.gaps["Never happened"]
 
 
+@pytest.mark.nightly
 def test_proconsul_logs_every_event_of_its_search_space(tmp_path):
     small = [
         f"--setting=raft_{one}"

@@ -410,6 +410,7 @@ def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_tri
     assert (space.highest_speed, space.left_out["speed"]) == (1, "no ptrace")
 
 
+@pytest.mark.nightly
 def test_most_crashes_during_maintenance_get_a_workload_that_notices_a_lost_write():
     space = build_trial_space([*SIMULATED, "--workload=set,register"])
     drawn = [draw_trial(space, seed) for seed in range(400)]

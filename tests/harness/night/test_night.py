@@ -208,6 +208,7 @@ def test_a_night_that_was_interrupted_is_true_and_goes_on_when_asked(number: int
 
 
 @pytest.mark.skipif(sys.platform != "linux" or os.getuid() != 0, reason="mounts a small disk: needs root")
+@pytest.mark.nightly
 def test_a_night_on_a_full_disk_goes_on_once_there_is_room(tmp_path: Path) -> None:
     (tmp_path / "store").mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=80M", "tmpfs", tmp_path / "store"], check=True)

@@ -142,6 +142,7 @@ def test_what_the_browser_says_of_its_own_pages_is_not_the_reports() -> None:
 
 
 @pytest.mark.parametrize(("width", "dark"), [(1440, False), (390, True)], ids=["wide-light", "narrow-dark"])
+@pytest.mark.nightly(keep=1)
 def test_nothing_is_requested_complained_of_or_wider_than_the_window(
     chromium: Any, small: Path, width: int, dark: bool
 ) -> None:
@@ -160,6 +161,7 @@ def test_nothing_is_requested_complained_of_or_wider_than_the_window(
 
 @pytest.mark.parametrize("dark", [False, True], ids=["light", "dark"])
 @pytest.mark.parametrize("width", [1440, 390], ids=["wide", "narrow"])
+@pytest.mark.nightly(keep=1)
 def test_pictures_of_evidence_tell_what_is_pointed_at(
     chromium: Any, pictured: Path, width: int, dark: bool
 ) -> None:
@@ -421,6 +423,7 @@ def test_unusual_runs_draw_what_they_have(
     assert chromium.execute_script("return document.documentElement.scrollWidth") <= 390
 
 
+@pytest.mark.nightly
 def test_the_picture_of_a_page_is_made_by_one_command(small: Path, tmp_path: Path) -> None:
     out = tmp_path / "out.png"
     assert screenshot.main([str(small.parent), str(out), "--width=800", "--height=600", "--dark"]) == 0
@@ -463,6 +466,7 @@ def test_figure_8_is_told_on_a_narrow_screen_and_by_keyboard(chromium: Any, tmp_
     ],
     ids=["a split vote", "a vote given twice", "a missing refutation", "a refutation"],
 )
+@pytest.mark.nightly(keep=1)
 def test_a_lesson_opens_at_its_point(
     number: int, without: str, event: str, caption: str, chromium: Any, tmp_path: Path
 ) -> None:

@@ -29,6 +29,7 @@ def assert_repeats(run):
     ],
     ids=lambda run: f"{run.workload} {run.nemesis}",
 )
+@pytest.mark.nightly(keep=1)
 def test_a_scenario_repeats_its_seed(run):
     assert assert_repeats(run).results.outcome == "valid"
 
@@ -40,6 +41,7 @@ def test_scenarios_of_drawn_clusters_repeat_their_seeds(seed):
     assert client_events(seeded) == client_events(replayed) != []
 
 
+@pytest.mark.nightly
 def test_the_system_can_tell_a_replay_without_the_lookups():
     """The control: a server that knows no leader draws a random number for each request."""
     seeded = assert_repeats(record("register", 15, nodes=3, servers=3, nemesis="all"))

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from tests.harness.simulation.conftest import Play
 
 
+@pytest.mark.nightly
 def test_clients_come_and_go_too(play: Play) -> None:
     played = play("register", "membership", 19, nodes=5, servers=3)
     assert played.failure is None
@@ -21,6 +22,7 @@ def test_clients_come_and_go_too(play: Play) -> None:
     assert any(change["change"] == "replace" and change["nodes"] == ["n5"] for change in changed)
 
 
+@pytest.mark.nightly
 def test_servers_that_have_exchanged_their_addresses_are_members_again(
     play: Play, monkeypatch: pytest.MonkeyPatch
 ) -> None:

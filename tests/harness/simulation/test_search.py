@@ -118,6 +118,7 @@ def compute_replay_probability(bug: Bug, scenario: Scenario) -> float:
         (race, AFTER_THE_KILL),
     ],
 )
+@pytest.mark.nightly(keep=1)
 def test_a_rare_failure_mostly_becomes_a_short_script_that_fails_in_nine_of_ten_replays(
     bug: Bug, anomaly: tuple[float, float] | None
 ) -> None:

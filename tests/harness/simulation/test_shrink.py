@@ -39,11 +39,13 @@ def shrunk(play: Play) -> tuple[Scenario, Scenario]:
 
 
 @pytest.mark.nightly
+@pytest.mark.nightly
 def test_a_shrunk_scenario_fails_in_the_same_way(shrunk: tuple[Scenario, Scenario]) -> None:
     before, after = shrunk
     assert simulate(after).failure == after.failure == before.failure
 
 
+@pytest.mark.nightly
 def test_a_shrunk_scenario_is_small(shrunk: tuple[Scenario, Scenario]) -> None:
     before, after = shrunk
     assert len(before.operations) > 2 * len(after.operations)
@@ -52,6 +54,7 @@ def test_a_shrunk_scenario_is_small(shrunk: tuple[Scenario, Scenario]) -> None:
     assert not after.departures
 
 
+@pytest.mark.nightly
 def test_a_shrunk_scenario_cannot_lose_any_more(shrunk: tuple[Scenario, Scenario]) -> None:
     _, after = shrunk
     for name in ("operations", "faults"):
@@ -61,6 +64,7 @@ def test_a_shrunk_scenario_cannot_lose_any_more(shrunk: tuple[Scenario, Scenario
             assert simulate(fewer).failure != after.failure, f"{name} {position} is not needed"
 
 
+@pytest.mark.nightly
 def test_a_shrunk_scenario_reads_as_a_script_and_runs_as_a_test(shrunk: tuple[Scenario, Scenario]) -> None:
     _, after = shrunk
     script = formatting.format_timeline(after, simulate(after))

@@ -47,6 +47,7 @@ BY_DAY = (144, 502)
 them."""
 
 
+@pytest.mark.nightly
 def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     """Every workload, every fault: no violation, and no lost liveness."""
     seeds = campaigns.seeds(0, 1000) if campaigns.IS_NIGHTLY else BY_DAY
@@ -71,6 +72,7 @@ def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("workload", ["register", "set", "session"])
+@pytest.mark.nightly(keep=1)
 def test_stale_reads_break_no_promise(workload: str) -> None:
     """The promise of `session` named no model, and so its reads were held to a staleness of 0 s."""
     plan = SweepPlan(workloads=(workload,), reads="stale", nemesis="partition", time_limit=10.0, rate=40.0)
@@ -133,6 +135,7 @@ def test_the_death_of_a_worker_is_the_failure_of_its_seed_alone(
     assert found == {failure: [0, 1]}
 
 
+@pytest.mark.nightly
 def test_processes_that_have_done_their_part_have_successors(monkeypatch: pytest.MonkeyPatch) -> None:
     """They grew by some megabytes a run, without end."""
     monkeypatch.setattr("splitbrain.harness.simulation.sweep.RUNS_PER_PROCESS", 1)
@@ -195,6 +198,7 @@ def test_ctrl_c_is_heard_even_in_a_finalizer() -> None:
     assert tally.seeds == 1
 
 
+@pytest.mark.nightly
 def test_ctrl_c_ends_a_shrink_with_the_smallest_that_was_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

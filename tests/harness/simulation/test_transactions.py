@@ -31,6 +31,7 @@ def verdict(played: SimulatedRun) -> Verdict:
 
 
 @pytest.mark.parametrize("name", NAMED)
+@pytest.mark.nightly(keep=1)
 def test_a_bug_of_transactions_is_found_as_the_anomaly_that_it_makes(
     play: Play, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
@@ -51,6 +52,7 @@ def test_a_bug_of_transactions_is_found_as_the_anomaly_that_it_makes(
 
 
 @pytest.mark.parametrize("nemesis", ["none", "swarm"])
+@pytest.mark.nightly(keep=1)
 def test_transactions_are_strict_serializable_under_whatever_faults(play: Play, nemesis: str) -> None:
     for seed in range(2):
         played = play("append", nemesis, seed, **SMALL)
@@ -58,6 +60,7 @@ def test_transactions_are_strict_serializable_under_whatever_faults(play: Play, 
 
 
 @pytest.mark.parametrize("mutant", [None, "ServesStaleReadOnlyTransactions"])
+@pytest.mark.nightly(keep=1)
 def test_what_judges_in_the_simulators_process_judges_as_elle_py_does(play: Play, mutant: str | None) -> None:
     played = play("append", "partition", 3, bug=mutant, **SMALL)
     assert verdict(played) == Transactions().check(played.history)

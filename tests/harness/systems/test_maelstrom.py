@@ -65,6 +65,7 @@ def test_messages_that_are_told_once_are_lost_where_a_link_was_cut(tmp_path: Pat
 
 
 @real
+@pytest.mark.nightly
 def test_a_register_without_cas_is_judged_and_the_verdict_says_what_was_not_tested(tmp_path: Path) -> None:
     results = run(
         tmp_path,
@@ -98,6 +99,7 @@ def test_a_failure_of_real_processes_shrinks_to_its_evidence(monkeypatch: pytest
 
 @real
 @pytest.mark.parametrize(("service", "outcome"), [("lin-kv", "valid"), ("lww-kv", "invalid")])
+@pytest.mark.nightly
 def test_logs_need_a_linearizable_service(service: str, outcome: str, tmp_path: Path) -> None:
     options = "--workload=kafka", "--time-limit=5", "--setting=convergence=0.1", "--seed=1"
     results = run(tmp_path, f"{sys.executable} kafka.py {service}", *options)

@@ -109,6 +109,7 @@ SETTINGS = st.builds(
     suppress_health_check=[HealthCheck.too_slow],
 )
 @given(seed=st.integers(0, 2**32), setting=SETTINGS)
+@pytest.mark.nightly
 def test_every_promise_holds_under_any_faults(seed: int, setting: SimulationParameters) -> None:
     simulate(seed, setting)
 
