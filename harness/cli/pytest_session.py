@@ -23,15 +23,15 @@ class _WrongUsage(BaseException):
     """Carries a usage error past pytest, which would print it with its own usage and settings."""
 
 
-def run_test_command(words: Sequence[str]) -> int:
-    """Run pytest with the arguments `words`, and return its exit code."""
-    with machine_output.collect_document(machine_output.FLAG in words) as document:
-        arguments = [
+def run_test_command(arguments: Sequence[str]) -> int:
+    """Run pytest with `arguments`, and return its exit code."""
+    with machine_output.collect_document(machine_output.FLAG in arguments) as document:
+        for_pytest = [
             *rerun.build_isolated_pytest_arguments(),
-            *(word for word in words if word != machine_output.FLAG),
+            *(argument for argument in arguments if argument != machine_output.FLAG),
         ]
         try:
-            code = int(pytest.main(arguments, plugins=[_CommandPlugin(document)]))
+            code = int(pytest.main(for_pytest, plugins=[_CommandPlugin(document)]))
         except _WrongUsage as error:
             document["error"] = str(error)
             for line in f"splitbrain test: {error}".splitlines():

@@ -255,9 +255,8 @@ async def _verify_existing_configuration(cluster: Cluster, options: Options, nod
     Return why the node is not ready, or "" if it is.
     """
     configuration = json.loads(await _call_rest_api(cluster, node, "GET", "config"))
-    if (
-        ttl := int(configuration.get("ttl", patroni_settings.DEFAULT_TTL))
-    ) > patroni_settings.get_ttl_seconds(options):
+    ttl = int(configuration.get("ttl", patroni_settings.DEFAULT_TTL))
+    if ttl > patroni_settings.get_ttl_seconds(options):
         raise SetupError(f"the leader's key lasts {ttl} s: say so with --setting=ttl={ttl}")
     repairs = ("use_pg_rewind", "remove_data_directory_on_diverged_timelines")
     if len(cluster.nodes) > 1 and not any(map(configuration.get("postgresql", {}).get, repairs)):

@@ -20,11 +20,11 @@ _PATRONI_VARIABLES = {"user": ("PATRONI_SUPERUSER_USERNAME",), "password": ("PAT
 
 
 async def build_login(cluster: Cluster) -> str:
-    """Return the words of libpq's connection string for the cluster, or "" if the adapter has set it up."""
+    """Return libpq's connection parameters for the cluster, or "" if the adapter has set it up."""
     if not isinstance(cluster, ClusterOfContainers):
         return ""
     endpoints = get_endpoints(cluster)
-    words = {
+    parameters = {
         "port": str(endpoints.get_port(PORT)),
         "options": f"-c search_path={SCHEMA_NAME},public",
         "client_encoding": "UTF8",  # a database in SQL_ASCII would return keys as bytes
@@ -32,8 +32,8 @@ async def build_login(cluster: Cluster) -> str:
         "sslcert": endpoints.certificate,
         "sslkey": endpoints.key,
     }
-    words |= await read_login(cluster, _PATRONI_VARIABLES) or await read_login(cluster, _VARIABLES)
-    return " ".join(f"{word}={_quote(value)}" for word, value in words.items() if value is not None)
+    parameters |= await read_login(cluster, _PATRONI_VARIABLES) or await read_login(cluster, _VARIABLES)
+    return " ".join(f"{name}={_quote(value)}" for name, value in parameters.items() if value is not None)
 
 
 def _quote(value: str) -> str:

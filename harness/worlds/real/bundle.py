@@ -177,10 +177,10 @@ def _find_libnftables() -> str:
 def list_command_files(command: Sequence[str]) -> list[str]:
     """Return the files and directories that a command probably needs, as absolute paths.
 
-    These are the installation of its program, and the directories of the files that its words name.
+    These are the installation of its program, and the directories of the files that its arguments name.
     """
-    words = (part for word in command[1:] for part in word.split(os.pathsep))
-    paths = [Path(word).resolve().parent for word in words if os.path.isfile(word)]
+    names = (part for argument in command[1:] for part in argument.split(os.pathsep))
+    paths = [Path(name).resolve().parent for name in names if os.path.isfile(name)]
     if command and (program := shutil.which(command[0])) is not None:
         directories = (Path(program).absolute().parent, Path(program).resolve().parent)
         paths += [one.parent if one.name == "bin" else one for one in directories]
