@@ -28,6 +28,7 @@ from splitbrain.harness.store import (
     VerdictSettingsRecord,
 )
 from splitbrain.harness.store.spec import IDLE
+from splitbrain.harness.systems.consul_features import FEATURES, add_features
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
@@ -53,7 +54,11 @@ def new_test_record(spec: Spec) -> TestRecord:
     The record's fields `started`, `command`, `promise` and `marks` are left empty. Raises
     `registry.UnknownName` if the spec's workload is unknown.
     """
-    name = re.sub(r"[^\w.-]+", "-", f"{find_workload(spec.workload).name}-{spec.nemesis}")
+    workload = find_workload(spec.workload)
+    name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{spec.nemesis}")
+    features = getattr(workload, "features", None)
+    if isinstance(features, frozenset) and not features.isdisjoint(FEATURES):
+        spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, features))
     if spec.world == "sim":  # a scenario may come from a faster run, but virtual time has no speed
         spec = msgspec.structs.replace(spec, speed=1)
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])

@@ -131,7 +131,8 @@ class Workload(Protocol, metaclass=KeepsOldNames):
             def checkers(self, test):
                 return [NonNegative()]
 
-    Run it with `--workload=my_module:Reads`.
+    Run it with `--workload=my_module:Reads`. A workload for Consul's API may name the features that its
+    agents need, as in `features = frozenset({"acl", "dns"})`.
     """
 
     name: str

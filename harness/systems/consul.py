@@ -141,7 +141,7 @@ class Consul(Proconsul):
         return consul_promises.build_consul_promises(options, self._get_gossip_bounds_if_known(options))
 
     def find_setup_problem(self, options: Options) -> str | None:
-        if wrong := find_setting_value_error(options, _CHOICES):
+        if wrong := super().find_setup_problem(options) or find_setting_value_error(options, _CHOICES):
             return wrong
         program = tuple(options.agent or ["consul"])
         if "raft_logstore" in (options.extra or {}) and () < _read_consul_version(program) < (1, 15):

@@ -59,7 +59,11 @@ class HttpClient:
         await client.close()
     """
 
-    def __init__(self, cluster: Cluster, node: str, port: int) -> None:
+    def __init__(
+        self, cluster: Cluster, node: str, port: int, headers: Mapping[str, str] | None = None
+    ) -> None:
+        """Create a client. Every request has `headers`, unless it has its own with the same names."""
+        self._headers = headers or {}
         self._cluster = cluster
         self._node = node
         self._port = port
@@ -76,7 +80,7 @@ class HttpClient:
         if not path.isascii() or not path.isprintable() or " " in path:
             raise ValueError(f"{path!r} is not percent-encoded")
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._node}\r\nContent-Length: {len(body)}\r\n"
-        for name, value in (headers or {}).items():
+        for name, value in {**self._headers, **(headers or {})}.items():
             if not f"{name}{value}".isprintable():
                 raise ValueError(f"the header {name!r} has a control character")
             head += f"{name}: {value}\r\n"
