@@ -20,6 +20,9 @@ from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 OPERATION = "operation: "
 """The prefix that turns the name of an adapter's operation into a capability."""
 
+SHRINKING = frozenset({f"{OPERATION}remove-peer", f"{OPERATION}force-leave"})
+"""The operations that remove a server. Until it is added again, a majority of the nodes may be no quorum."""
+
 BACKGROUND_SECONDS = 30.0
 """The timeout of an operation that other faults overlap. It may be waiting for a killed node, which does not
 restart while `stop-maintenance` waits."""
