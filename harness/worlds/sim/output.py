@@ -34,7 +34,7 @@ def redirect_output_to_node_logs(loop: SimulatedLoop) -> Iterator[None]:
         yield
     finally:
         root.setLevel(level)
-        root.removeHandler(router)
+        root.handlers[:] = handlers  # a killed process never removes the handlers that it added
         for handler in handlers:
             handler.removeFilter(outside)
         sys.stdout, sys.stderr = stdout, stderr

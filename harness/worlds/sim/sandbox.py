@@ -9,7 +9,7 @@ Rules
    the process catches it. That covers threads, files, sockets, subprocesses, signals, and `time.sleep`, which
    would block every node.
 3. Python's own reads are allowed: imports, source lines for tracebacks, and translations. A process that is
-   starting may also read files (see `programs`).
+   starting may also read files (see `programs`), and later those below its home directory.
 4. A module is imported only once, by whichever process needs it first. Its import-time draws therefore come
    from a generator that is seeded with its name. Standard library modules use real randomness, because they
    may create a key that the harness uses too.
@@ -259,7 +259,7 @@ def _make_forbidden_call_guard(holder: Any, name: str, use: str) -> Callable[...
 
     def refuse_or_call_real(*args: Any, **kwargs: Any) -> Any:
         process = _get_calling_process()
-        if process is None or (process.starting and use == _FILES):
+        if process is None or (use == _FILES and _may_read(process, args[0] if args else kwargs.get("path"))):
             return real(*args, **kwargs)
         raise _make_not_simulated_error(f"{shown}()", use)
 
@@ -436,11 +436,14 @@ def _audit_hook(event: str, args: tuple[Any, ...]) -> None:
     process = _get_calling_process()
     if process is None:
         return
-    opens = event == "open" and not args[2] & _WRITING
-    if process.starting and (opens or event in _READING):
-        return
-    if not (opens and process.home and str(args[0]).startswith(f"{process.home}/")):
+    reads = event in _READING or (event == "open" and not args[2] & _WRITING)
+    if not (reads and _may_read(process, args[0])):
         raise _make_not_simulated_error(f"{event}{args[:1]!r}", _AUDITED[event])
+
+
+def _may_read(process: Process, path: object) -> bool:
+    """Return whether the process may read, list or inspect the real file `path`."""
+    return process.starting or (bool(process.home) and str(path).startswith(f"{process.home}/"))
 
 
 def _find_module_being_imported() -> str | None:
