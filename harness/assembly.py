@@ -28,7 +28,7 @@ from splitbrain.harness.store import (
     VerdictSettingsRecord,
 )
 from splitbrain.harness.store.spec import IDLE
-from splitbrain.harness.systems.consul_features import FEATURES, add_features
+from splitbrain.harness.systems.consul_features import FEATURE_OF_OPERATION, FEATURES, add_features
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
@@ -59,6 +59,9 @@ def new_test_record(spec: Spec) -> TestRecord:
     features = getattr(workload, "features", None)
     if isinstance(features, frozenset) and not features.isdisjoint(FEATURES):
         spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, features))
+    needed = [feature for operation, feature in FEATURE_OF_OPERATION.items() if operation in spec.nemesis]
+    if needed and spec.system in ("proconsul", "consul"):
+        spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, needed))
     if spec.world == "sim":  # a scenario may come from a faster run, but virtual time has no speed
         spec = msgspec.structs.replace(spec, speed=1)
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
@@ -206,7 +209,9 @@ def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str
 
     kinds = {"membership": Reconfigurable, "identity": Renamable, "operations": Operated}
     able = {ability for ability, kind in kinds.items() if isinstance(system, kind)}
-    own = {OPERATION + one for one in system.operations} if isinstance(system, Operated) else set()
+    is_available = getattr(system, "is_operation_available", lambda options, operation: True)
+    operations = system.operations if isinstance(system, Operated) else ()
+    own = {OPERATION + one for one in operations if is_available(options, one)}
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))
 
 

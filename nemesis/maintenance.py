@@ -110,6 +110,8 @@ def build_maintenance_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
+    if timing.alone and not timing.targets:  # no other fault makes a server fail
+        capabilities -= SHRINKING
     works = sorted(one.removeprefix(OPERATION) for one in capabilities if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
     return Package(

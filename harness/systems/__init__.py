@@ -497,7 +497,8 @@ class Renamable(Reconfigurable, Protocol):
 class Maintainable(Protocol, metaclass=KeepsOldNames):
     """An optional interface of a `System` on which operators perform maintenance while it serves.
 
-    It enables the `maintenance` nemesis.
+    It enables the `maintenance` nemesis. An optional method `is_operation_available(options, operation)`
+    excludes the operations that a run's settings do not allow.
     """
 
     operations: Sequence[str]

@@ -6,8 +6,10 @@ simulated run deterministic although OpenSSL draws real random numbers.
 
 from __future__ import annotations
 
+import ssl
+import tempfile
 from datetime import UTC, datetime
-from functools import cache
+from functools import cache, lru_cache
 from hashlib import sha256
 
 from cryptography import x509
@@ -18,7 +20,7 @@ from cryptography.x509.oid import NameOID
 AUTHORITY = "splitbrain test CA"
 
 
-@cache
+@lru_cache
 def issue_certificate(name: str, serial: int = 1, issuer: str = AUTHORITY, *, expired: bool = False) -> bytes:
     """Return a certificate for the host `name`, in PEM. If `name` is `issuer`, it is that CA's own."""
     builder = x509.CertificateBuilder(
@@ -37,6 +39,21 @@ def issue_certificate(name: str, serial: int = 1, issuer: str = AUTHORITY, *, ex
 def format_private_key(name: str) -> bytes:
     """Return the key of all certificates for `name`, in PEM."""
     return _derive_key(name).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+
+@cache
+def make_client_context(
+    name: str | None, issuer: str = AUTHORITY, *, expired: bool = False
+) -> ssl.SSLContext:
+    """Return a context that trusts `AUTHORITY`, and presents a certificate for `name` unless that is None."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.load_verify_locations(cadata=issue_certificate(AUTHORITY).decode())
+    if name is not None:
+        with tempfile.NamedTemporaryFile(buffering=0) as file:  # `ssl` loads keys only from files
+            file.write(issue_certificate(name, 1, issuer, expired=expired) + format_private_key(name))
+            context.load_cert_chain(file.name)
+    return context
 
 
 def _derive_key(name: str) -> Ed25519PrivateKey:

@@ -8,7 +8,6 @@ It runs `consul` from PATH, or `--agent=/path/to/consul`. A setting is a key of 
 
 from __future__ import annotations
 
-import asyncio
 import re
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -24,15 +23,14 @@ from splitbrain.harness.systems import MembershipBounds, Options, Promise, consu
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_client import ConsulKV, check_response
 from splitbrain.harness.systems.consul_search import SEARCH_SPACE
-from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.proconsul import (
-    HTTP_PORT,
+from splitbrain.harness.systems.consul_timing import (
     SLACK,
-    Proconsul,
     compute_failure_detection_bounds,
     compute_max_leaderless_seconds,
 )
+from splitbrain.harness.systems.http import HttpClient
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
 from splitbrain.harness.systems.settings import find_setting_value_error
 from splitbrain.harness.worlds import Cluster
 
@@ -135,7 +133,7 @@ class Consul(Proconsul):
     packages = ()
     _kv_type = _HashiCorpConsulKV
     search_space = SEARCH_SPACE
-    operations = ("reload", "snapshot")
+    operations = ("reload", "snapshot", "autopilot", "agent-token", "key-rotation")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         return consul_promises.build_consul_promises(options, self._get_gossip_bounds_if_known(options))
@@ -163,19 +161,6 @@ class Consul(Proconsul):
 
     def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("raft/raft.db", "raft/wal/*.wal") if record == "log" else ("**",)
-
-    async def perform_maintenance_operation(
-        self, cluster: Cluster, options: Options, node: str, operation: str
-    ) -> None:
-        if operation != "snapshot":
-            await super().perform_maintenance_operation(cluster, options, node, operation)
-            return
-        client = HttpClient(cluster, node, HTTP_PORT)
-        try:
-            async with asyncio.timeout(2):  # with `stale`, a follower saves its own state
-                check_response(await client.request("GET", "/v1/snapshot?stale"))
-        finally:
-            await client.close()
 
     def _build_agent_command(self, cluster: Cluster, options: Options, node: str) -> Sequence[str]:
         return ["consul"]

@@ -3,6 +3,7 @@
     acl       ACLs with the default policy deny. An agent's own token and its default token have all rights.
     dns       the DNS interface, on `DNS_PORT`
     encrypt   gossip encryption
+    overlay   two more configuration files, which a workload may change (`consul_files`)
     tls       mutual TLS between agents, and HTTPS on `HTTPS_PORT` beside HTTP
 
 The tokens and keys are constants, so that simulated runs replay. They protect nothing.
@@ -16,13 +17,19 @@ from hashlib import sha256
 from itertools import combinations
 from typing import Any
 
+import msgspec
+
 from splitbrain.harness.systems import Options
 
-FEATURES = ("acl", "dns", "encrypt", "tls")
+FEATURES = ("acl", "dns", "encrypt", "overlay", "tls")
 FEATURE_SETS = tuple(
     ",".join(chosen) for size in range(len(FEATURES) + 1) for chosen in combinations(FEATURES, size)
 )
 """The setting's value for each subset of the features."""
+DRAWN_FEATURE_SETS = tuple(one for one in FEATURE_SETS if one and "overlay" not in one)
+
+FEATURE_OF_OPERATION = {"agent-token": "acl", "key-rotation": "encrypt"}
+"""The feature that a maintenance operation needs. A run that names the operation gets the feature."""
 
 MANAGEMENT_TOKEN = "5b117b2a-0000-4000-8000-000000000001"
 RECOVERY_TOKEN = "5b117b2a-0000-4000-8000-000000000002"
@@ -30,6 +37,7 @@ RECOVERY_TOKEN = "5b117b2a-0000-4000-8000-000000000002"
 
 SERVER_PORT = 8300
 GOSSIP_PORT = 8301
+WAN_PORT = 8302
 HTTP_PORT = 8500
 HTTPS_PORT = 8501
 DNS_PORT = 8600
@@ -38,6 +46,11 @@ DNS_PORT = 8600
 def get_features(options: Options) -> frozenset[str]:
     """Return the features that are on in a run."""
     return _parse_features(options.extra or {})
+
+
+def get_config_style(options: Options) -> int:
+    """Return the seed of the way in which the configuration is written (`consul_syntax`)."""
+    return int((options.extra or {}).get("config_style", "0"))
 
 
 def add_features(settings: Mapping[str, str], features: Iterable[str]) -> dict[str, str]:
@@ -54,6 +67,9 @@ def find_features_error(options: Options) -> str | None:
     features = get_features(options)
     if unknown := sorted(features.difference(FEATURES)):
         return f"--setting=features: no feature {unknown[0]!r}; there are {', '.join(FEATURES)}"
+    for extra in (options.extra or {}, options.apply_upgrade().extra or {}):
+        if not (style := extra.get("config_style", "0")).isdecimal():
+            return f"--setting=config_style={style}: give a whole number, or 0 for one JSON file"
     if features and options.adopted:
         return (
             f"the features {', '.join(sorted(features))} need agents that the harness configures: "
@@ -84,6 +100,7 @@ def build_feature_config(options: Options, home: str, gossip_key: int = 0) -> di
         config["acl"] = {
             "enabled": True,
             "default_policy": "deny",
+            "enable_token_persistence": True,
             "tokens": tokens | {"agent_recovery": RECOVERY_TOKEN},
         }
     if "dns" in features:
@@ -103,3 +120,16 @@ def build_feature_config(options: Options, home: str, gossip_key: int = 0) -> di
             "internal_rpc": {"verify_server_hostname": True},
         }
     return config
+
+
+def decode_settings(extra: Mapping[str, str]) -> dict[str, Any]:
+    """Convert the run's `--setting=NAME=VALUE` options to entries of the configuration file. Values that are
+    valid JSON are decoded."""
+
+    def decode_value(text: str) -> Any:
+        try:
+            return msgspec.json.decode(text)
+        except msgspec.DecodeError:
+            return text
+
+    return {name: decode_value(text) for name, text in extra.items()}

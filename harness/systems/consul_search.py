@@ -5,6 +5,7 @@ A value that is an object replaces the adapter's own value for that key. The tim
 
 from __future__ import annotations
 
+from splitbrain.harness.systems.consul_features import DRAWN_FEATURE_SETS
 from splitbrain.harness.systems.search import SearchSpace, Setting
 
 SEARCH_SPACE = SearchSpace(
@@ -29,6 +30,7 @@ SEARCH_SPACE = SearchSpace(
             ),
         ),
         Setting("use_streaming_backend", ("false",)),
+        Setting("features", DRAWN_FEATURE_SETS),
     ),
     moments={"snapshot": "starting snapshot up to"},
     events={

@@ -20,11 +20,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
+from ssl import SSLContext
 from typing import cast
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.tls_client import connect_with_tls
 from splitbrain.harness.worlds import Cluster
 
 HEAD_BYTES_MAX = 64 * 1024
@@ -60,9 +62,18 @@ class HttpClient:
     """
 
     def __init__(
-        self, cluster: Cluster, node: str, port: int, headers: Mapping[str, str] | None = None
+        self,
+        cluster: Cluster,
+        node: str,
+        port: int,
+        headers: Mapping[str, str] | None = None,
+        tls: SSLContext | None = None,
     ) -> None:
-        """Create a client. Every request has `headers`, unless it has its own with the same names."""
+        """Create a client. Every request has `headers`, unless it has its own with the same names.
+
+        With `tls`, it speaks HTTPS.
+        """
+        self._tls = tls
         self._headers = headers or {}
         self._cluster = cluster
         self._node = node
@@ -92,7 +103,10 @@ class HttpClient:
     async def _connect(self) -> _Connection:
         connection = _Connection(self._node)
         try:
-            await self._cluster.connect(lambda: connection, self._node, self._port)
+            if self._tls is None:
+                await self._cluster.connect(lambda: connection, self._node, self._port)
+            else:
+                await connect_with_tls(self._cluster, connection, self._node, self._port, self._tls)
         except ConnectionRefusedError as error:
             raise Refused(f"{self._node}: nothing listens on port {self._port}") from error
         except OSError as error:

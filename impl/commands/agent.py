@@ -16,6 +16,7 @@ from pathlib import Path
 
 from splitbrain.impl.commands._base import HELP, Command, print_line
 from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.features.metrics import PROCESS_GAUGE_READERS
 from splitbrain.impl.program import (
     MACHINE_ERROR,
     OK,
@@ -56,12 +57,26 @@ def run_agent_command(arguments: Sequence[str], make_agent: AgentFactory = Agent
         return OK
 
 
+def _read_runtime_gauges() -> dict[str, float]:
+    """Return the process's memory, task and garbage collection gauges, under Consul's names."""
+    with open("/proc/self/statm", "rb") as statm:
+        pages = int(statm.read().split()[1])
+    return {
+        "consul.runtime.alloc_bytes": pages * 4096.0,
+        "consul.runtime.sys_bytes": pages * 4096.0,
+        "consul.runtime.heap_objects": float(sys.getallocatedblocks()),
+        "consul.runtime.num_goroutines": float(len(asyncio.all_tasks())),
+        "consul.runtime.total_gc_runs": float(sum(one["collections"] for one in gc.get_stats())),
+    }
+
+
 def _run_agent_with_real_io(agent_runner: AgentRunner, directory: Path) -> int:
     # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 
     from splitbrain.impl.real_ports import SystemDisk, make_system_ports
 
+    PROCESS_GAUGE_READERS.add(_read_runtime_gauges)
     disk = SystemDisk(directory)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

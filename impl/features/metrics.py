@@ -8,11 +8,8 @@ Source: Consul, agent/agent_endpoint.go; go-metrics, inmem_endpoint.go.
 
 from __future__ import annotations
 
-import asyncio
-import gc
 import re
-import sys
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from splitbrain.impl.features.feature import Feature
@@ -26,24 +23,14 @@ LABELS = {"api.http": ("method", "path")}
 
 LEVELS = {"TRACE": 5, "DEBUG": 10, "INFO": 20, "WARN": 30, "ERR": 40, "ERROR": 40}
 
+PROCESS_GAUGE_READERS: set[Callable[[], Mapping[str, float]]] = set()
+"""The sources of gauges about the operating system's process. A simulated agent has no process of its own."""
+
 
 class Metric(NamedTuple):
     name: str
     labels: Mapping[str, str]
     value: float | MetricAggregate
-
-
-def _read_runtime_gauges() -> dict[str, float]:
-    """Return the process's memory, task and garbage collection gauges, under Consul's names."""
-    with open("/proc/self/statm", "rb") as statm:
-        pages = int(statm.read().split()[1])
-    return {
-        "consul.runtime.alloc_bytes": pages * 4096.0,
-        "consul.runtime.sys_bytes": pages * 4096.0,
-        "consul.runtime.heap_objects": float(sys.getallocatedblocks()),
-        "consul.runtime.num_goroutines": float(len(asyncio.all_tasks())),
-        "consul.runtime.total_gc_runs": float(sum(one["collections"] for one in gc.get_stats())),
-    }
 
 
 def _list_timing_metrics(exchange: HttpExchange) -> Iterator[Metric]:
@@ -58,7 +45,9 @@ def _url_path_to_metric_label(path: bytes) -> str:
 
 
 async def _get_metrics(exchange: HttpExchange) -> Response:
-    gauges = {**exchange.agent.collect_gauges(), **_read_runtime_gauges()}
+    gauges = dict(exchange.agent.collect_gauges())
+    for read_gauges in PROCESS_GAUGE_READERS:
+        gauges |= read_gauges()
     counters = exchange.agent.collect_counters()
     if exchange.parameters.get("format") == "prometheus":
         metrics = [

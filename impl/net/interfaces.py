@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import socket
 import struct
 from collections.abc import Iterator
@@ -37,7 +38,12 @@ def list_interfaces() -> list[Interface]:
     """Return one `Interface` for each IP address of this machine, sorted by interface index. Raises OSError.
 
     Link-local IPv6 addresses are left out, because they cannot be bound without a zone.
+
+    The variable `PROCONSUL_INTERFACES` replaces the kernel's list where there is no netlink, as in a
+    simulator. For example, "eth0=10.0.0.1/16 lo=127.0.0.1/8" has the default route on its first interface.
     """
+    if given := os.environ.get("PROCONSUL_INTERFACES"):
+        return [_parse_interface(text, is_default=not at) for at, text in enumerate(given.split())]
     names = dict(socket.if_nameindex())
     flags = dict(struct.unpack_from("4xiI", link) for link in _request_netlink_dump(_RTM_GETLINK))
     default = _find_default_interface()
@@ -55,6 +61,15 @@ def list_interfaces() -> list[Interface]:
                 (index, Interface(names[index], address, flags.get(index, 0), names[index] == default))
             )
     return [interface for _, interface in sorted(found, key=lambda one: one[0])]
+
+
+def _parse_interface(text: str, *, is_default: bool) -> Interface:
+    name, _, cidr = text.partition("=")
+    try:
+        address = ipaddress.ip_interface(cidr)
+    except ValueError:
+        raise OSError(f"PROCONSUL_INTERFACES: {text!r} is not like eth0=10.0.0.1/16") from None
+    return Interface(name, address, UP | (LOOPBACK if address.ip.is_loopback else BROADCAST), is_default)
 
 
 def _find_default_interface() -> str | None:

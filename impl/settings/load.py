@@ -548,7 +548,7 @@ def _read_gossip_config(reader: _SettingsReader, key: str, defaults: GossipConfi
 
 
 def load_agent_config(
-    arguments: Sequence[str], environment: Mapping[str, str] = os.environ
+    arguments: Sequence[str], environment: Mapping[str, str] | None = None
 ) -> tuple[AgentConfig, list[str]]:
     """Build the configuration from the arguments after `agent`, and return it with the warnings.
 
@@ -561,7 +561,7 @@ def load_agent_config(
     for path in line.paths:
         for read_there in read_settings_files(path, line.form, warnings):
             settings = merge_settings(settings, read_there)
-    local = environment.get("CONSUL_LOCAL_CONFIG", "")
+    local = (os.environ if environment is None else environment).get("CONSUL_LOCAL_CONFIG", "")
     settings = merge_settings(
         settings, parse_settings(os.fsencode(local), "CONSUL_LOCAL_CONFIG", "json", warnings)
     )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections.abc import Iterator
 
 from splitbrain.impl.telemetry import logs
@@ -27,6 +28,8 @@ class LogSubscriber(logging.Handler):
         self.setFormatter(formatter)
         self._lines: asyncio.Queue[str] = asyncio.Queue(LINES_MAX)
         self._missed = 0
+        process = os.getpid()  # simulated agents share the root logger
+        self.addFilter(lambda record: record.process == process)
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
@@ -53,20 +56,21 @@ class _LogSubscriberSet:
     """
 
     def __init__(self) -> None:
-        self._all: list[LogSubscriber] = []
         self._configured_level = logging.NOTSET
         """The configured log level, which the other handlers keep."""
         self._root_level = logging.NOTSET
 
+    @property
+    def _all(self) -> list[LogSubscriber]:
+        return [one for one in logging.getLogger().handlers if isinstance(one, LogSubscriber)]
+
     def add(self, subscriber: LogSubscriber) -> None:
         self._save_configured_log_level()
-        self._all.append(subscriber)
         logging.getLogger().addHandler(subscriber)
         self._update_log_levels()
 
     def remove(self, subscriber: LogSubscriber) -> None:
         self._save_configured_log_level()
-        self._all.remove(subscriber)
         logging.getLogger().removeHandler(subscriber)
         self._update_log_levels()
 
