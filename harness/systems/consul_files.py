@@ -54,8 +54,8 @@ class AgentFiles:
     async def write_overlay(
         self, cluster: Cluster, node: str, files: Mapping[str, bytes], version: int
     ) -> None:
-        """Replace a running agent's overlays. Raises `Refused` unless its files still have `version`, because a
-        broken overlay would stop an agent that is starting."""
+        """Replace a running agent's overlays. Raises `Refused` unless its files still have `version`,
+        because a broken overlay would stop an agent that is starting."""
         async with self._writing[node]:
             if self.versions[node] != version:
                 raise Refused(f"{node} was restarted or reloaded")

@@ -111,12 +111,12 @@ class Operator:
         self.rotation.restarts += 1
 
     def is_wipe_safe(self) -> bool:
-        """Return whether no operation forbids replacing a server now. A new server has only one gossip key."""
+        """Return whether a server may be replaced now. A new server has only one gossip key."""
         is_settled = asyncio.get_running_loop().time() > self._removed_at + SETTLE_SECONDS
         return is_settled and not self.rotation.is_switching
 
     async def perform(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Perform an operation through the API of `node`. Raises `Refused`, `Indeterminate` or TimeoutError."""
+        """Perform an operation through `node`. Raises `Refused`, `Indeterminate` or TimeoutError."""
         call = partial(call_agent, cluster, options, node)
         self._counts[operation] += 1
         count = self._counts[operation]

@@ -1,4 +1,4 @@
-"""The client's side of TLS, over a connection of any world. The simulated event loop has no TLS of its own."""
+"""The client's side of TLS, over a connection of any world. The simulated event loop has no TLS."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def connect_with_tls(
 
 
 class TlsConnection(asyncio.Protocol, asyncio.Transport):
-    """The protocol of a TCP connection, and the transport of the protocol that runs inside its TLS session."""
+    """The protocol of a TCP connection, and the transport of the protocol inside its TLS session."""
 
     def __init__(self, inner: asyncio.Protocol, context: ssl.SSLContext, greeting: bytes) -> None:
         super().__init__()

@@ -117,7 +117,7 @@ async def _handle_monitor_request(exchange: HttpExchange) -> Response:
 
 async def _stream_log_lines(exchange: HttpExchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
     """Yield the agent's log lines at `level` and above, until the client disconnects."""
-    with subscribe_to_logs(level, as_json) as follower:
+    with subscribe_to_logs(level, as_json or exchange.agent.config.log.as_json) as follower:
         while True:
             yield (await exchange.await_while_connected(follower.wait_for_lines())).encode(
                 errors="backslashreplace"

@@ -98,11 +98,7 @@ _subscribers = _LogSubscriberSet()
 @contextlib.contextmanager
 def subscribe_to_logs(level: int, as_json: bool) -> Iterator[LogSubscriber]:
     """Subscribe to the log records at `level` and above for the duration of the context."""
-    handlers = logging.getLogger().handlers
-    formatter = (
-        logs.JsonFormatter() if as_json else next((one.formatter for one in handlers if one.formatter), None)
-    )
-    subscriber = LogSubscriber(level, formatter)
+    subscriber = LogSubscriber(level, logs.JsonFormatter() if as_json else logs.TextFormatter())
     _subscribers.add(subscriber)
     try:
         yield subscriber
