@@ -357,6 +357,8 @@ class Package:
     report list them."""
     spare: Mapping[str, FallbackFaults] = field(default_factory=dict)
     """The spare faults of each kind."""
+    startup: Package | None = None
+    """Faults that hit while the cluster forms. Its generator is a list of operations with explicit values."""
 
     @property
     def kinds(self) -> frozenset[str]:

@@ -6,11 +6,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
-from splitbrain.checkers.performance import Performance
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.consul_client import check_response
 from splitbrain.harness.systems.proconsul import Proconsul
-from splitbrain.harness.test import Checker, Test
+from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
 
 
@@ -36,9 +36,7 @@ class OperatorClient:
         await self.http.close()
 
 
-def build_operator_checkers(test: Test) -> tuple[Checker, ...]:
-    """Return the common checkers without `Stats`, because faults may defeat every try of a rare operation.
-
-    Each workload's own checker is `unknown` if it had nothing to check.
-    """
-    return Availability(test.system.get_max_recovery_seconds(test.options)), Performance()
+def perform_in_order(*operations: Operation) -> Source:
+    """Return a generator that performs the operations on the first server, trying each a few times."""
+    tries = (gen.until_ok(gen.repeat(one, 8)) for one in operations)
+    return gen.phases(*(gen.on_threads(lambda thread: thread == 0, one) for one in tries))

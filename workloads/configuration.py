@@ -40,7 +40,8 @@ from splitbrain.harness.systems.consul_probes import fetch_certificate_serial, s
 from splitbrain.harness.systems.consul_syntax import draw_address_template
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._operated import OperatorClient, build_operator_checkers
+from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._operated import OperatorClient, perform_in_order
 from splitbrain.workloads._overlays import NEEDING_RESTART, draw_broken_overlay, draw_overlay
 
 _WEIGHTS = {"reload": 4, "reject": 8, "renew": 1, "limit": 1, "token": 1, "inspect": 1, "monitor": 1}
@@ -70,8 +71,7 @@ class Configuration(Workload):
         return gen.repeat(draw_operation)
 
     def final_generator(self, test: Test) -> Source:
-        steps = (gen.until_ok(gen.repeat(Operation(f, 0), 3)) for f in ("reject", "reload"))
-        return gen.each_thread(list(steps))
+        return perform_in_order(*(Operation(f, 0) for f in _WEIGHTS))
 
     def make_probe_operation(self) -> Operation:
         return Operation("read")
@@ -83,7 +83,7 @@ class Configuration(Workload):
         return ConfigurationClient(test, cluster, node)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Expectations(("reload", "reject")), *build_operator_checkers(test)
+        return Expectations(("reload", "reject")), *build_common_checkers(test)
 
 
 class ConfigurationClient(OperatorClient):

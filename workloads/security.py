@@ -24,7 +24,8 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_features import format_gossip_key
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._operated import OperatorClient, build_operator_checkers
+from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._operated import OperatorClient, perform_in_order
 
 KEYRING = "/v1/operator/keyring"
 QUERY_INTERVAL_NS = gen.nanoseconds(0.2)
@@ -47,7 +48,7 @@ class Security(Workload):
         steps = Operation("rotate"), Operation("remove", key=0), Operation("list", [0])
         return gen.phases(
             gen.each_thread(gen.until_ok(gen.repeat(self.make_probe_operation()))),
-            *(gen.on_threads(lambda thread: thread == 0, gen.until_ok(gen.repeat(one, 3))) for one in steps),
+            perform_in_order(Operation("install", key=SPARE_KEYS_FROM - 1), *steps),
             gen.each_thread(
                 [Operation("ping", key=0), Operation("ping"), Operation("connect", "server", "https")]
             ),
@@ -63,7 +64,7 @@ class Security(Workload):
         return SecurityClient(test, cluster, node)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return SecurityChecker(len(test.nodes)), *build_operator_checkers(test)
+        return SecurityChecker(len(test.nodes)), *build_common_checkers(test)
 
 
 class SecurityClient(OperatorClient):

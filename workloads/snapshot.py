@@ -25,7 +25,9 @@ from splitbrain.harness.systems.consul_client import check_response
 from splitbrain.harness.systems.consul_http import call_agent
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._operated import OperatorClient, build_operator_checkers
+from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
+from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._operated import OperatorClient, perform_in_order
 
 DAMAGES = ("truncated", "flipped", "edited", "renamed")
 WAIT_SECONDS = 2.0
@@ -49,10 +51,8 @@ class Snapshot(Workload):
     def final_generator(self, test: Test) -> Source:
         steps = Operation("write", 0), Operation("save"), Operation("write", -1), Operation("restore", 0)
         reads = gen.each_thread(gen.until_ok(gen.repeat(self.make_probe_operation())))
-        alone = (
-            gen.on_threads(lambda thread: thread == 0, gen.until_ok(gen.repeat(one, 3))) for one in steps
-        )
-        return gen.phases(reads, *alone, reads)
+        others = Operation("damage", [0, "edited"]), Operation("watch")
+        return gen.phases(reads, perform_in_order(*steps, *others), reads)
 
     def make_probe_operation(self) -> Operation:
         return Operation("read")
@@ -67,7 +67,7 @@ class Snapshot(Workload):
         return SnapshotClient(test, cluster, node)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Snapshots(), *build_operator_checkers(test)
+        return Snapshots(), *build_common_checkers(test)
 
 
 class SnapshotClient(OperatorClient):
@@ -90,6 +90,7 @@ class SnapshotClient(OperatorClient):
                 ]
                 await self.call("PUT", "/v1/txn", [{"KV": step} for step in steps])
             case "save":
+                await self._create_quiet_key()
                 archive = check_response(await self.http.request("GET", "/v1/snapshot")).body
                 if isinstance(value := _parse_state(gzip.decompress(archive)), int):
                     await self.cluster.write(self.options.nodes[0], f"backups/{value}.snap", archive)
@@ -116,15 +117,19 @@ class SnapshotClient(OperatorClient):
         except FileNotFoundError:
             raise Refused(f"state {state} was not saved") from None
 
+    async def _create_quiet_key(self) -> None:
+        # Only if it is missing: a write before each save would hide a save by a deposed leader.
+        if (await self.http.request("GET", "/v1/kv/quiet?stale")).status == 404:
+            with exclude_from_current_attempt():
+                await self.http.request("PUT", "/v1/kv/quiet?cas=0")
+
     async def _watch_quiet_key(self) -> bool:
         """Block on a key that only restores change, and return whether the query slept through a change."""
         if not self.is_server:
             raise Refused("a client agent may send two stale reads to different servers")
         path, loop = "/v1/kv/quiet?stale", asyncio.get_running_loop()
+        await self._create_quiet_key()
         response = await self.http.request("GET", path)
-        if response.status == 404:
-            await self.http.request("PUT", "/v1/kv/quiet?cas=0")
-            raise Indeterminate("the key had to be created first")
         index = int(check_response(response).headers["x-consul-index"])
         deadline, polls = loop.time() + WAIT_SECONDS, 0
         blocked = loop.create_task(self.http.request("GET", f"{path}&index={index}&wait={WAIT_SECONDS}s"))

@@ -15,13 +15,11 @@ from dataclasses import replace
 from functools import cache
 from random import Random
 from typing import Any
-from urllib.parse import quote
 
 import msgspec
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, consul_promises
-from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul_client import ConsulKV, check_response
+from splitbrain.harness.systems.consul_client import ConsulKV
 from splitbrain.harness.systems.consul_search import SEARCH_SPACE
 from splitbrain.harness.systems.consul_timing import (
     SLACK,
@@ -97,33 +95,6 @@ class _HashiCorpConsulKV(ConsulKV):
     async def _create_election_session(self, seconds: float) -> str:
         # Consul checks a lock delay before it commits an acquire, and calls the delay "not bulletproof".
         return await self._create_ttl_only_session(seconds, {"LockDelay": "0s"})
-
-    # --- Leases: a lease is a session that deletes its keys
-
-    async def grant_lease(self, seconds: int) -> tuple[str, float]:
-        return await self._create_ttl_only_session(
-            seconds, {"LockDelay": "0s", "Behavior": "delete"}
-        ), seconds
-
-    async def put_leased(self, key: str, value: Any, lease: str) -> None:
-        if not await self._put_json(f"/v1/kv/{quote(key)}?acquire={lease}", value):
-            raise Refused("another session holds the key")
-
-    async def renew_lease(self, lease: str) -> None:
-        response = await self._client.request("PUT", f"/v1/session/renew/{lease}")
-        check_response(response, resent=response.status != 404)
-
-    async def revoke_lease(self, lease: str) -> None:
-        check_response(await self._client.request("PUT", f"/v1/session/destroy/{lease}"))
-        # A server that does not know the session yet acknowledges the request without committing it.
-        try:
-            response = check_response(
-                await self._client.request("GET", f"/v1/session/info/{lease}?consistent")
-            )
-        except Refused as error:
-            raise Indeterminate(f"the revocation could not be confirmed: {error}") from error
-        if msgspec.json.decode(response.body):
-            raise Indeterminate("the session still exists")
 
 
 class Consul(Proconsul):

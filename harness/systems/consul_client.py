@@ -394,6 +394,33 @@ class ConsulKV(metaclass=KeepsOldNames):
         answer = check_response(await self._client.request("PUT", path, msgspec.json.encode(value)))
         return msgspec.json.decode(answer.body, type=bool)
 
+    # --- Leases: a lease is a session that deletes its keys
+
+    async def grant_lease(self, seconds: int) -> tuple[str, float]:
+        return await self._create_ttl_only_session(
+            seconds, {"LockDelay": "0s", "Behavior": "delete"}
+        ), seconds
+
+    async def put_leased(self, key: str, value: Any, lease: str) -> None:
+        if not await self._put_json(f"/v1/kv/{quote(key)}?acquire={lease}", value):
+            raise Refused("another session holds the key")
+
+    async def renew_lease(self, lease: str) -> None:
+        response = await self._client.request("PUT", f"/v1/session/renew/{lease}")
+        check_response(response, resent=self.resends and response.status != 404)
+
+    async def revoke_lease(self, lease: str) -> None:
+        check_response(await self._client.request("PUT", f"/v1/session/destroy/{lease}"))
+        # A server that does not know the session yet acknowledges the request without committing it.
+        try:
+            response = check_response(
+                await self._client.request("GET", f"/v1/session/info/{lease}?consistent")
+            )
+        except Refused as error:
+            raise Indeterminate(f"the revocation could not be confirmed: {error}") from error
+        if msgspec.json.decode(response.body):
+            raise Indeterminate("the session still exists")
+
 
 def _format_blocking_query(index: int, wait: float) -> str:
     """Return the query parameters of a blocking query, or none if `index` is 0."""

@@ -20,13 +20,15 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.consul_fixtures import FIXTURES
 
-FEATURES = ("acl", "dns", "encrypt", "overlay", "tls")
+_DRAWN = frozenset({"acl", "dns", "encrypt", "tls"})
+FEATURES = tuple(sorted({*_DRAWN, "overlay", *FIXTURES}))
 FEATURE_SETS = tuple(
     ",".join(chosen) for size in range(len(FEATURES) + 1) for chosen in combinations(FEATURES, size)
 )
 """The setting's value for each subset of the features."""
-DRAWN_FEATURE_SETS = tuple(one for one in FEATURE_SETS if one and "overlay" not in one)
+DRAWN_FEATURE_SETS = tuple(one for one in FEATURE_SETS if _DRAWN.issuperset(one.split(",")))
 
 FEATURE_OF_OPERATION = {"agent-token": "acl", "key-rotation": "encrypt"}
 """The feature that a maintenance operation needs. A run that names the operation gets the feature."""
