@@ -27,12 +27,12 @@ from splitbrain.harness.options import (
     list_non_default_arguments,
     validate,
 )
-from splitbrain.harness.options.numbers import parse_count
+from splitbrain.harness.options.numbers import parse_count, parse_seconds
 from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
-    from splitbrain.harness.simulation.sweep import SweepPlan
+    from splitbrain.harness.simulation.sweep import SweepPlan, SweepTotals
 
 INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells use the same code for a process that SIGINT ended."""
@@ -50,9 +50,23 @@ def add_simulation_commands(commands: Any) -> None:
     )
     sweep.add_argument(
         "--seeds",
-        required=True,
         metavar="A:B",
-        help="the seeds from A up to B, excluding B; or a single seed",
+        help="the seeds from A up to B, excluding B; or a single seed (default with --budget: new seeds)",
+    )
+    sweep.add_argument(
+        "--budget",
+        type=parse_seconds,
+        metavar="TIME",
+        help="share this time among the workloads, and start no run after it: 10min",
+    )
+    sweep.add_argument("--fail-fast", action="store_true", help="stop at the first failure")
+    sweep.add_argument(
+        "--coverage",
+        type=Path,
+        nargs="?",
+        const=Path("coverage"),
+        metavar="DIR",
+        help="report which statements of the simulated program ran, with details in DIR (default: coverage)",
     )
     sweep.add_argument(
         "--jobs", type=parse_count, help="the number of worker processes (default: one per core)"
@@ -214,30 +228,31 @@ def _describe_error(error: Exception) -> str:
 
 
 def _run_sweep(options: argparse.Namespace) -> int:
+    import msgspec
     from rich.console import Console
     from rich.live import Live
 
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
-    from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals, parse_seeds, sweep
+    from splitbrain.harness.simulation.sweep import (
+        SeedResult,
+        SweepTotals,
+        get_sweep_weights,
+        parse_seeds,
+        sweep,
+    )
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.workers.dask import DaskClusterUnavailable
     from splitbrain.nemesis import NemesisError
 
     try:
-        seeds, plan = parse_seeds(options.seeds), _build_sweep_plan(options)
+        seeds = None if options.seeds is None else parse_seeds(options.seeds)
+        plan = msgspec.structs.replace(_build_sweep_plan(options), coverage=options.coverage is not None)
+        get_sweep_weights(plan)
+        _check_sweep_options(options)
     except (ValueError, WrongOption, UnknownName, NemesisError) as error:
         return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
-    if options.on is not None and options.jobs is not None:
-        return _report_error(
-            "splitbrain sweep: --jobs: not allowed with --on, which uses every thread of the cluster",
-            USAGE_ERROR,
-        )
-    if options.failures.exists() and not options.failures.is_dir():
-        return _report_error(
-            f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR
-        )
     console = Console(highlight=False, markup=False, emoji=False)
     last_printed = 0.0
     tally, interrupted = SweepTotals(), False
@@ -248,10 +263,13 @@ def _run_sweep(options: argparse.Namespace) -> int:
             if seed.failure is not None:
                 found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
                 console.print(make_printable(found), soft_wrap=True)
-            live.update(tally.format_progress_line())
+            progress = tally.format_progress_line()
+            if options.budget is not None:
+                progress += f", {max(0, options.budget - tally.elapsed_seconds):.0f} s left"
+            live.update(progress)
             if not console.is_terminal and time.monotonic() - last_printed > 10:
                 last_printed = time.monotonic()
-                console.print(tally.format_progress_line())
+                console.print(progress, soft_wrap=True)
 
         try:
             sweep(
@@ -262,6 +280,8 @@ def _run_sweep(options: argparse.Namespace) -> int:
                 failures=options.failures,
                 on_seed=print_seed_progress,
                 tally=tally,
+                budget=options.budget,
+                fail_fast=options.fail_fast,
             )
         except DaskClusterUnavailable as error:
             return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
@@ -269,6 +289,9 @@ def _run_sweep(options: argparse.Namespace) -> int:
             interrupted = True
     for line in tally.format_summary_lines():
         _print_line(line)
+    if options.budget is not None:
+        _print_line("runs: " + ", ".join(f"{name} {tally.runs[name]}" for name in plan.workloads))
+    is_reported = options.coverage is None or _report_coverage(tally, options.coverage)
     if tally.last_kept is not None:
         command = shlex.join(["splitbrain", "shrink", *suggest_trust_flag(tally.last_kept)])
         _print_line(f"their scenarios are in {options.failures}: minimize them with {command}")
@@ -276,7 +299,41 @@ def _run_sweep(options: argparse.Namespace) -> int:
         _print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
-    return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)]
+    if not tally.seeds:
+        return _report_error("splitbrain sweep: --budget: it ended before the first run", USAGE_ERROR)
+    return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)] or (0 if is_reported else USAGE_ERROR)
+
+
+def _check_sweep_options(options: argparse.Namespace) -> None:
+    """Raise WrongOption if a sweep's own options are invalid. Create the directory of `--coverage`."""
+    if options.seeds is None and options.budget is None:
+        raise WrongOption("say how much to run, as in --seeds=0:10 or --budget=10min")
+    if options.on is not None and options.jobs is not None:
+        raise WrongOption("--jobs: not allowed with --on, which uses every thread of the cluster")
+    if options.failures.exists() and not options.failures.is_dir():
+        raise WrongOption(f"--failures={options.failures}: is not a directory")
+    if options.coverage is not None:
+        try:
+            options.coverage.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise WrongOption(
+                f"--coverage={options.coverage}: cannot create the directory: {error.strerror}"
+            ) from error
+
+
+def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
+    """Print the coverage table, and return whether the details could be written to `directory`."""
+    from splitbrain.harness.simulation.coverage import LCOV_FILE, MISSED_FILE
+
+    for line in tally.coverage.format_table():
+        _print_line(line)
+    try:
+        tally.coverage.write_reports(directory)
+    except OSError as error:
+        _report_error(f"splitbrain sweep: --coverage: {_describe_error(error)}", USAGE_ERROR)
+        return False
+    _print_line(f"missed lines: {directory / MISSED_FILE}; for other tools: {directory / LCOV_FILE}")
+    return True
 
 
 # --- splitbrain replay --------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from itertools import islice
 from typing import Any
 
@@ -34,14 +34,17 @@ class SeedBatch(msgspec.Struct):
     plan: SweepPlan
     work: list[tuple[str, int]]
     """The (workload, seed) pairs to run."""
+    seconds: float | None = None
+    """The time after which the remaining pairs are dropped."""
 
 
 def run_seeds_on_cluster(
-    address: str, plan: SweepPlan, work: Iterator[tuple[str, int]]
-) -> Iterator[SeedResult]:
+    address: str, plan: SweepPlan, work: Iterator[tuple[str, int]], deadline: float | None = None
+) -> Generator[SeedResult]:
     """Simulate each (workload, seed) pair in `work` on the Dask cluster at `address`.
 
-    Yield the results as they arrive. Raises `dask.DaskClusterUnavailable`.
+    Yield the results as they arrive. No seed starts after `deadline`, a reading of `time.monotonic`.
+    Raises `dask.DaskClusterUnavailable`.
     """
     client = dask.connect(address)
     try:
@@ -49,10 +52,16 @@ def run_seeds_on_cluster(
 
         results: Any = as_completed(loop=client.loop)  # type: ignore[no-untyped-call]
         waiting = 0
+        batches_per_thread = 2 if deadline is None else 1  # a batch's time must not pass in a queue
         while True:
-            while waiting < 2 * dask.count_worker_threads(client) and (batch := [*islice(work, _BATCH_SIZE)]):
+            while waiting < batches_per_thread * dask.count_worker_threads(client) and (
+                batch := [*islice(work, _BATCH_SIZE)]
+            ):
+                seconds = None if deadline is None else deadline - time.monotonic()
                 results.add(
-                    client.submit(_run_batch, msgspec.json.encode(SeedBatch(plan, batch)), pure=False)
+                    client.submit(
+                        _run_batch, msgspec.json.encode(SeedBatch(plan, batch, seconds)), pure=False
+                    )
                 )
                 waiting += 1
             if not waiting:
@@ -73,11 +82,13 @@ def _run_batch(encoded: bytes) -> bytes:
     """
     batch = msgspec.json.decode(encoded, type=SeedBatch)
     done: list[SeedResult] = []
+    received = time.monotonic()
     while left := batch.work[len(done) :]:
         began = time.monotonic()
+        seconds = None if batch.seconds is None else batch.seconds - (began - received)
         process = subprocess.run(
             [sys.executable, "-P", "-m", "splitbrain.harness.simulation.dask"],
-            input=msgspec.json.encode(SeedBatch(batch.plan, left)),
+            input=msgspec.json.encode(SeedBatch(batch.plan, left, seconds)),
             capture_output=True,
             env=os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
             check=False,
@@ -91,6 +102,8 @@ def _run_batch(encoded: bytes) -> bytes:
             done.append(
                 make_worker_death_result(*batch.work[len(done)], last_error[0], time.monotonic() - began)
             )
+        elif seconds is not None:
+            break
     return msgspec.json.encode(done)
 
 
@@ -98,7 +111,10 @@ def _main() -> None:
     output = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     batch = msgspec.json.decode(sys.stdin.buffer.read(), type=SeedBatch)
+    began = time.monotonic()
     for workload, seed in batch.work:
+        if batch.seconds is not None and time.monotonic() - began >= batch.seconds:
+            break
         output.write(msgspec.json.encode(run_seed(batch.plan, workload, seed)) + b"\n")
         output.flush()
 

@@ -6,6 +6,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Iterable
+from contextlib import nullcontext
 from random import Random
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_op
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
+from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverage
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 """The rates that a seed chooses from, in operations per second. Low rates are cheap to simulate, and high
@@ -38,6 +40,8 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     """The length of the main phase in seconds. With None, the workload's default applies."""
     interval: float | None = None
     fault_duration: float | None = None
+    coverage: bool = False
+    """Whether each run records the statements that it executes."""
 
     @classmethod
     def from_options(cls, options: Options, workloads: Iterable[str]) -> SweepPlan:
@@ -64,7 +68,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             "time_limit": self.time_limit or workload_of(workload).time_limit,
             "extra": {**knobs, **self.extra},
         }
-        del fields["workloads"]
+        del fields["workloads"], fields["coverage"]
         drawn = [name for name in knobs if name not in self.extra]
         return msgspec.structs.replace(new_test_record(Spec(**fields)), drawn=drawn)
 
@@ -85,6 +89,8 @@ class SeedResult(msgspec.Struct, frozen=True):
     """The number of effective faults and departures of each kind."""
     virtual_seconds: float
     seconds: float
+    coverage: LineCoverage = {}
+    """Empty unless the plan asks for coverage."""
 
     @property
     def failure(self) -> str | None:
@@ -112,7 +118,8 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
     """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:
-        played = simulate_seed(plan.build_test_record(workload, seed))
+        with measure_coverage() if plan.coverage else nullcontext(LineCoverage()) as coverage:
+            played = simulate_seed(plan.build_test_record(workload, seed))
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
@@ -130,6 +137,7 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
         count_faults(played),
         played.seconds,
         time.monotonic() - began,
+        coverage,
     )
     return SeedResultWithHistory(result, played)
 

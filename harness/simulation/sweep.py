@@ -6,19 +6,26 @@ written are each reported with their seed. Ctrl-C ends the sweep and keeps the r
 
 from __future__ import annotations
 
+import itertools
+import random
 import signal
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from threading import Event
 from types import FrameType
 
+import msgspec
+
+from splitbrain.harness.assembly import find_workload
+from splitbrain.harness.simulation.budget import TimeBudget
+from splitbrain.harness.simulation.coverage import CoverageTotals
 from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.pool import start_pool
 from splitbrain.harness.simulation.scenario import Scenario, write
@@ -58,9 +65,15 @@ class SweepTotals:
     lost: list[str] = field(default_factory=list)
     """The path and the error of each scenario that could not be written."""
     last_kept: Path | None = None
+    runs: Counter[str] = field(default_factory=Counter)
+    """The number of runs of each workload."""
+    coverage: CoverageTotals = field(default_factory=CoverageTotals)
 
     def add_seed_result(self, seed: SeedResult) -> None:
+        self.coverage.add_run(seed.coverage)
+        seed = msgspec.structs.replace(seed, coverage={})  # too large to keep for every failure
         self.seeds += 1
+        self.runs[seed.workload] += 1
         self.operations += seed.operations
         self.virtual_seconds += seed.virtual_seconds
         self.reached.update(seed.reached)
@@ -112,27 +125,42 @@ class SweepTotals:
 
 def sweep(
     plan: SweepPlan,
-    seeds: Iterable[int],
+    seeds: Iterable[int] | None = None,
     *,
     jobs: int | None = None,
     on: str | None = None,
     failures: Path | None = None,
     on_seed: Callable[[SeedResult, SweepTotals], None] = lambda seed, tally: None,
     tally: SweepTotals | None = None,
+    budget: float | None = None,
+    fail_fast: bool = False,
 ) -> SweepTotals:
     """Simulate every seed with every workload of the plan, and return the totals.
 
     The scenario of each failure or allowed anomaly is written at once into the directory `failures`. If `on`
     is the address of a Dask scheduler, its workers run the seeds instead of `jobs` local processes. `on_seed`
-    is called after each result.
+    is called after each result. With `fail_fast`, the first failure ends the sweep.
+
+    No run starts after `budget` seconds. The workloads share that time in proportion to their `sweep_weight`
+    attributes (default: 1). A budget makes `seeds` optional: each run then gets a new seed.
 
     Raises `harness.workers.dask.DaskClusterUnavailable` or KeyboardInterrupt. To keep the partial results in
     that case, pass your own `SweepTotals` as `tally`.
     """
     tally = SweepTotals() if tally is None else tally
-    work = ((workload, seed) for seed in seeds for workload in plan.workloads)
-    with _set_event_on_ctrl_c() as pressed:
-        for done in _run_seeds(plan, work, jobs or capacity.count_usable_cores(), on):
+    shares, deadline = None, None
+    if budget is not None:
+        shares = TimeBudget(budget, get_sweep_weights(plan))
+        work, deadline = shares.schedule_runs(_assign_seeds(plan.workloads, seeds)), shares.deadline
+    elif seeds is not None:
+        work = ((workload, seed) for seed in seeds for workload in plan.workloads)
+    else:
+        raise ValueError("a sweep needs seeds or a budget")
+    results = _run_seeds(plan, work, jobs or capacity.count_usable_cores(), on, deadline)
+    with _set_event_on_ctrl_c() as pressed, closing(results):
+        for done in results:
+            if shares is not None:
+                shares.record_run(done.workload, done.seconds)
             tally.add_seed_result(done)
             if done.scenario is not None and failures is not None:
                 _save_scenario(
@@ -141,7 +169,25 @@ def sweep(
             on_seed(done, tally)
             if pressed.is_set():
                 raise KeyboardInterrupt
+            if fail_fast and done.failure is not None:
+                break
     return tally
+
+
+def get_sweep_weights(plan: SweepPlan) -> dict[str, float]:
+    """Return each workload's relative share of a time budget. Raises ValueError if one is not positive."""
+    weights = {name: getattr(find_workload(name), "sweep_weight", 1.0) for name in plan.workloads}
+    for name, weight in weights.items():
+        if not (isinstance(weight, int | float) and weight > 0):
+            raise ValueError(f"the sweep_weight of {name} must be a number above 0, not {weight!r}")
+    return weights
+
+
+def _assign_seeds(workloads: Sequence[str], seeds: Iterable[int] | None) -> dict[str, Iterator[int]]:
+    if seeds is None:
+        # The workloads share one counter, because runs with the same seed have the same settings and faults.
+        return dict.fromkeys(workloads, itertools.count(random.SystemRandom().randrange(10**9)))
+    return dict(zip(workloads, itertools.tee(seeds, len(workloads)), strict=True))
 
 
 @contextmanager
@@ -185,16 +231,19 @@ def _save_scenario(scenario: Scenario, path: Path, tally: SweepTotals) -> None:
 
 
 def _run_seeds(
-    plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int, on: str | None
-) -> Iterator[SeedResult]:
+    plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int, on: str | None, deadline: float | None
+) -> Generator[SeedResult]:
     if on is None:
-        return _run_locally(plan, work, jobs)
+        # A queued seed could start after the deadline.
+        return _run_locally(plan, work, jobs, pending_max=2 * jobs if deadline is None else jobs)
     from splitbrain.harness.simulation import dask
 
-    return dask.run_seeds_on_cluster(on, plan, work)
+    return dask.run_seeds_on_cluster(on, plan, work, deadline)
 
 
-def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[SeedResult]:
+def _run_locally(
+    plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int, pending_max: int
+) -> Generator[SeedResult]:
     if jobs == 1:
         for workload, seed in work:
             yield run_seed(plan, workload, seed)
@@ -208,7 +257,7 @@ def _run_locally(plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int) ->
             # Submit only a few at a time: a sweep may have millions of seeds.
             while (
                 not suspects
-                and len(pending) < 2 * jobs
+                and len(pending) < pending_max
                 and given < jobs * RUNS_PER_PROCESS
                 and (item := next(work, None)) is not None
             ):

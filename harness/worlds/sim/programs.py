@@ -53,6 +53,7 @@ from typing import Any, Protocol, runtime_checkable
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.sim import coverage
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDiskView
 from splitbrain.harness.worlds.sim.network import ProcessNetwork
@@ -202,7 +203,8 @@ def load_program(argv: Sequence[str]) -> Callable[[], Program]:
             "the sim world starts `python -m MODULE` and `python FILE.py`, and nothing else. "
             f"This command needs --world=netns: {shlex.join(argv)}"
         )
-    code = _compile_file(path)
+    coverage.add_program(path, package)
+    code = coverage.get_instrumented_code(path) or _compile_file(path)
     if "program" in code.co_names:  # the module defines or mentions that name
         try:
             make = getattr(module(), "program", None)
