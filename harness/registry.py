@@ -107,6 +107,8 @@ def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], pr
     if not lacking:
         try:
             made = factory()
+        except UnknownName:
+            raise
         except Exception as error:
             raise UnknownName(
                 f"{kind} {name!r} cannot be made without arguments: {describe_exception(error)}"

@@ -4,6 +4,7 @@
   `Cluster`. `Maintainable`, `Reconfigurable`, `Replicated` and `SearchSpace` give faults more to work with.
 - A client implements `KV` or another client protocol, and raises `Refused` or `Indeterminate`.
 - A workload subclasses `Workload`, and draws each `Operation` from a `generator`.
+- A `ModelWorkload` gets its operations and its checker from the `rule`s of a `StateMachine`.
 - A `Checker` reads a `History` and returns a `Verdict`.
 - A scripted pytest test gets a `ScriptedCluster`.
 
@@ -28,6 +29,7 @@ ROOT = Path(__file__).resolve().parents[1]
 """The directory that must be on `sys.path` for a process to import this package."""
 
 __all__ = (
+    "ANY",
     "IMPOSSIBLE",
     "KV",
     "Announcing",
@@ -40,6 +42,7 @@ __all__ = (
     "Deleting",
     "Disconnected",
     "Discovering",
+    "Draw",
     "Echoing",
     "Electing",
     "Events",
@@ -55,6 +58,7 @@ __all__ = (
     "Locking",
     "Maintainable",
     "Model",
+    "ModelWorkload",
     "Nemesis",
     "Numbering",
     "OneShotTransactions",
@@ -81,6 +85,7 @@ __all__ = (
     "SetupError",
     "Sharing",
     "Source",
+    "StateMachine",
     "Streaming",
     "System",
     "Test",
@@ -95,10 +100,13 @@ __all__ = (
     "await_nodes",
     "generator",
     "open_stream",
+    "rule",
 )
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Model
+    from splitbrain.checkers.state_machine.machine import Draw, StateMachine, rule
+    from splitbrain.checkers.state_machine.responses import ANY
     from splitbrain.harness import generator
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, Versioned, VersionedValue
@@ -158,9 +166,12 @@ if TYPE_CHECKING:
     from splitbrain.harness.verdict import Evidence, Verdict
     from splitbrain.harness.worlds import Cluster, SetupError
     from splitbrain.nemesis.custom import Nemesis
+    from splitbrain.workloads.model import ModelWorkload
 else:
     _MODULES = {
         "checkers.linearizability.models": ("IMPOSSIBLE", "Model"),
+        "checkers.state_machine.machine": ("Draw", "StateMachine", "rule"),
+        "checkers.state_machine.responses": ("ANY",),
         "harness": ("generator",),
         "harness.generator": ("Operation", "Source"),
         "harness.history": ("History", "Op", "Versioned", "VersionedValue"),
@@ -186,6 +197,7 @@ else:
         "harness.verdict": ("Evidence", "Verdict"),
         "harness.worlds": ("Cluster", "SetupError"),
         "nemesis.custom": ("Nemesis",),
+        "workloads.model": ("ModelWorkload",),
     }
 
     def __getattr__(name):

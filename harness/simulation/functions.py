@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from splitbrain.workloads.consul_model import ConsulModel
+
 _REGISTER = ("read", "write", "cas")
 _LOCK = ("acquire", "release", "use", "read")
 _SERVICES = ("register", "deregister", "discover")
@@ -31,6 +33,7 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "inserts": ("txn",),
     "leases": ("grant", "renew", "revoke", "read"),
     "permissions": ("create", "assign", "permit", "remove", "access", "ping"),
+    "model": ConsulModel().list_functions(),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),

@@ -30,6 +30,7 @@ _CONSUL_SOURCES: Mapping[str, str] = {
     **dict.fromkeys(_TRANSACTIONAL, _build_documentation_url("api-docs/txn")),
     **dict.fromkeys(("lock", "mutex", "leader", "leases", "gossip"), SESSIONS),
     "semaphore": SEMAPHORES,
+    "model": _build_documentation_url("api-docs/index"),
     "watch": _build_documentation_url("api-docs/features/blocking"),
     "events": _build_documentation_url("commands/event"),
     "services": " and ".join(
@@ -69,10 +70,9 @@ def build_proconsul_promises(
     `bounds` is None if the gossip timing is unknown, for example because the user has changed it.
     `max_stale_seconds` is the number of seconds by which a default read may be stale.
     """
-    return {
-        name: replace(one, source=MANUAL)
-        for name, one in _build_common_promises(options, bounds, max_stale_seconds).items()
-    }
+    promised = _build_common_promises(options, bounds, max_stale_seconds)
+    promised |= _build_model_promise(options, "proconsul")
+    return {name: replace(one, source=MANUAL) for name, one in promised.items()}
 
 
 def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
@@ -82,7 +82,7 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
     weakened, or is marked as only assumed (`Promise.given` is False). `bounds` has the time bounds of gossip,
     or is None if they are unknown.
     """
-    promised = _build_common_promises(options, bounds, None)
+    promised = _build_common_promises(options, bounds, None) | _build_model_promise(options, "consul")
     if options.reads == "consistent" and options.datacenters == 1:
         promised["leases"] = Promise(
             "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
@@ -101,6 +101,15 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
         said = f"{discovery} Answers may be stale, and their index may go back."
         promised["services"] = Promise(said, model="eventual")
     return {name: replace(one, source=_CONSUL_SOURCES[name]) for name, one in promised.items()}
+
+
+def _build_model_promise(options: Options, variant: str) -> dict[str, Promise]:
+    if options.reads != "consistent" or options.adopted:
+        return {}
+    sentence = (
+        "The servers' API behaves like its sequential model. DNS and stale reads show an earlier state."
+    )
+    return {"model": Promise(sentence, model=variant)}
 
 
 def _build_common_promises(

@@ -8,8 +8,11 @@ from __future__ import annotations
 from operator import attrgetter
 from typing import Any
 
+import msgspec
+
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, ServiceInstance
+from splitbrain.impl.features.catalog.responses import parse_node_meta
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.near import sort_by_distance
 from splitbrain.impl.http.exchange import HttpExchange, Route, make_query_headers
@@ -24,10 +27,16 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
     """A query for the health checks whose status is `state`, or for all checks if `state` is "any"."""
 
     state: str
+    node_meta: dict[str, str] = msgspec.field(default_factory=dict)
 
     def execute(self, store: Store) -> tuple[int, list[Check]]:
         checks = [one for one in store[catalog.CHECKS] if self.state in ("any", one.status)]
-        return catalog.get_last_change_index(store, catalog.ALL_CHECKS), checks
+        index = catalog.get_last_change_index(store, catalog.ALL_CHECKS)
+        if not self.node_meta:
+            return index, checks
+        nodes_index, nodes = catalog.ListNodes().execute(store)
+        names = {node.name.lower() for node in nodes if node.meta.items() >= self.node_meta.items()}
+        return max(index, nodes_index), [one for one in checks if one.node.lower() in names]
 
 
 async def _list_node_checks(exchange: HttpExchange) -> Response:
@@ -54,7 +63,7 @@ async def _list_checks_in_state(exchange: HttpExchange) -> Response:
     state = exchange.path.decode(errors="replace")
     if not state:
         raise HttpError(400, "Missing check state")
-    reply = await exchange.send_request(ListChecksInState(state))
+    reply = await exchange.send_request(ListChecksInState(state, parse_node_meta(exchange)))
     checks = await sort_by_distance(exchange, reply.result, attrgetter("node"))
     return await exchange.respond_with_filtered_list(
         checks, catalog.check_to_json, *make_query_headers(reply)

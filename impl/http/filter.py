@@ -3,7 +3,8 @@
     Service.Port == 80 and not ("canary" in Service.Tags or Node.Meta.rack is empty)
 
 Selectors use the JSON field names. A name with special characters goes in brackets: `Meta["a b"]`. Selecting
-a field that an object lacks is an error, but a missing map key counts as empty.
+a field that an object lacks is an error, but a missing map key counts as empty. A selector that passes
+through a list, such as `Checks.Status`, matches if any element does.
 
 Source: https://github.com/hashicorp/go-bexpr, grammar/grammar.peg.
 """
@@ -156,13 +157,15 @@ class _Parser:
 def _make_comparison(
     path: tuple[str, ...], compare: Callable[[Any, str], bool], value: str, negated: bool
 ) -> Predicate:
-    return lambda item: compare(_select_field(item, path), value) is not negated
+    return lambda item: any(compare(one, value) is not negated for one in _select_values(item, path))
 
 
-def _select_field(item: Any, path: tuple[str, ...]) -> Any:
-    """Return the value at a selector's path in a JSON object. Raises HttpError 400 for an unknown field."""
+def _select_values(item: Any, path: tuple[str, ...], start: int = 0) -> list[Any]:
+    """Return the values at `path[start:]` in a JSON object. Raises HttpError 400 for an unknown field."""
     of = ""
-    for name in path:
+    for depth, name in enumerate(path[start:], start):
+        if isinstance(item, list | tuple):
+            return [value for element in item for value in _select_values(element, path, depth)]
         if isinstance(item, Mapping) and (name in item or of in MAPS):
             item = item.get(name)
         elif item is not None or of not in MAPS:
@@ -170,7 +173,7 @@ def _select_field(item: Any, path: tuple[str, ...]) -> Any:
                 400, f"Failed to create boolean expression evaluator: no selector {'.'.join(path)}"
             )
         of = name
-    return item
+    return [item]
 
 
 def _to_text(value: Any) -> str:

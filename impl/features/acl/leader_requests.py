@@ -43,6 +43,7 @@ from splitbrain.impl.features.acl.rows import (
     ServiceIdentity,
     Token,
     TokenView,
+    build_token_view,
     find_token_by_secret,
 )
 from splitbrain.impl.formats.durations import format_duration
@@ -185,7 +186,8 @@ class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClo
             description=self.description or old.description,
             created_ns=now_ns,
         )
-        links = tuple(map(PolicyOrRoleLink, old.policies)), tuple(map(PolicyOrRoleLink, old.roles))
+        view = build_token_view(server.driver.machine.store, old)  # without the deleted policies and roles
+        links = tuple(map(PolicyOrRoleLink, view.policies)), tuple(map(PolicyOrRoleLink, view.roles))
         return await _propose_command(server, PutToken(clone, *links, is_new=True))
 
 

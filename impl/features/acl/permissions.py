@@ -96,7 +96,9 @@ def find_denied_operations(operations: txn.Operations, context: AclContext) -> I
 
     A `get` without read permission yields no error. Instead, its result is later removed from the response.
     """
-    registered = {(one.node, one.id): one.name for operation in operations if (one := operation.service)}
+    registered = {
+        (one.node.lower(), one.id.lower()): one.name for operation in operations if (one := operation.service)
+    }
     for number, operation in enumerate(operations):
         try:
             _authorize_txn_operation(operation, context, registered)
@@ -120,7 +122,9 @@ def _authorize_txn_operation(
         if verb != "get":
             _authorize_service_write(operation.service, context)
     elif operation.check is not None:
-        if verb != "get":
+        if verb in ("delete", "delete-cas"):
+            _authorize_check_delete(operation.check, context, registered)
+        elif verb != "get":
             _authorize_check_write(operation.check, context, registered)
     elif verb == "delete-tree":
         _authorize_kv_tree_delete(kv.DeleteTree(operation.key), context)
@@ -169,10 +173,19 @@ def _authorize_check_write(
             context.authority.require_access(WRITE, "node", one.node)
             continue
         of = catalog.get_service(context.store, one.node, one.service_id)
-        name = registered.get((one.node, one.service_id)) if of is None else of.name
+        name = registered.get((one.node.lower(), one.service_id.lower())) if of is None else of.name
         if name is None:
             raise RequestFailed(f"Unknown service ID '{one.service_id}' for check ID '{one.id}'")
         context.authority.require_access(WRITE, "service", name)
+
+
+def _authorize_check_delete(
+    check: Check, context: AclContext, registered: Mapping[tuple[str, str], str]
+) -> None:
+    """Authorize a transaction's deletion of a check, which may name a service that is already gone."""
+    old = catalog.get_check(context.store, check.node, check.id)
+    if old is not None or not context.authority.is_allowed(WRITE, "node", check.node):
+        _authorize_check_write(old or check, context, registered)
 
 
 def _authorize_register(request: catalog.Register, context: AclContext) -> None:
@@ -184,11 +197,10 @@ def _authorize_register(request: catalog.Register, context: AclContext) -> None:
     for service in request.services:
         _validate_row_belongs_to_node(service, request.node)
         _authorize_service_write(service, context)
-    with_them = {service.id for service in request.services}
+    registered = {(one.node.lower(), one.id.lower()): one.name for one in request.services}
     for check in request.checks:
         _validate_row_belongs_to_node(check, request.node)
-        if check.service_id not in with_them:
-            _authorize_check_write(check, context)
+        _authorize_check_write(check, context, registered)
 
 
 def _validate_row_belongs_to_node(row: Service | Check, node: Node) -> None:

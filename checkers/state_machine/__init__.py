@@ -1,0 +1,194 @@
+"""Checks the responses of a system against a `StateMachine`.
+
+Verifies
+    that the operations on each key have an order that agrees with real time, and in which the model gives
+    every recorded response. Each key is a separate instance of the model. If reads report a version
+    (`VersionedValue`), equal reads with the same version must have the same response.
+
+Does not verify
+    anything across keys, or how old the response is of a call that may be stale.
+
+Algorithm and source
+    G. Lowe, "Testing for Linearizability", CCPE 29(4), 2017; see `search`. Version numbers in responses, such
+    as Raft indexes, rule out the wrong orders of concurrent writes.
+
+Complexity
+    Linear in the number of instances, and exponential in the concurrent operations on one. `ModelWorkload`
+    bounds the length of an instance, and its writes with an open outcome.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers._common import describe
+from splitbrain.checkers.linearizability.models import ModelFailed
+from splitbrain.checkers.state_machine.execution import State, build_call
+from splitbrain.checkers.state_machine.machine import ModelCall, StateMachine, list_rules
+from splitbrain.checkers.state_machine.responses import ANY, format_value
+from splitbrain.checkers.state_machine.search import DeadEnd, Search, SearchTooLarge
+from splitbrain.harness.faults.kinds import CLOCK
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Evidence, Validity, Verdict
+
+EVIDENCE_MAX = 3
+SHOWN_WRITES_MAX = 12
+
+
+@dataclass(frozen=True, slots=True)
+class MatchesModel:
+    """Checks that a history is linearizable with respect to a `StateMachine`.
+
+    An invocation's `value` has the rule's arguments by name. Operations without a key are ignored.
+    """
+
+    model: StateMachine
+    """The model in its initial state."""
+    steps_max: int = 200_000
+    """The limit of the search for one key. It counts steps, so that a verdict is the same on any machine."""
+
+    @property
+    def name(self) -> str:
+        return "model"
+
+    def check(self, history: History) -> Verdict:
+        evidence: list[Evidence] = []
+        undecided: list[int | str] = []
+        try:
+            initial, instances = State.capture(self.model), self._group_calls_by_key(history)
+            for key, calls in instances.items():
+                try:
+                    evidence += self._check_instance(history, initial, calls)
+                except SearchTooLarge:
+                    undecided.append(key)
+                if len(evidence) >= EVIDENCE_MAX:
+                    break
+        except ModelFailed as error:
+            return Verdict(checker=self.name, valid="unknown", summary=f"The model has an error: {error}.")
+        return self._build_verdict(history, len(instances), evidence, undecided)
+
+    def _group_calls_by_key(self, history: History) -> dict[int | str, list[ModelCall]]:
+        rules, skewed_from = list_rules(type(self.model)), _find_first_clock_fault_seconds(history)
+        instances: defaultdict[int | str, list[ModelCall]] = defaultdict(list)
+        for invocation, completion in history.pairs():
+            outcome = completion.type if completion else "info"
+            if invocation.key is None or outcome == "fail":
+                continue
+            if invocation.f not in rules:
+                raise ModelFailed(f"it has no rule `{invocation.f}`, which event {invocation.index} calls")
+            if outcome == "ok" or not rules[invocation.f].read_only:
+                instances[invocation.key].append(
+                    build_call(invocation, completion if outcome == "ok" else None)
+                )
+        for calls in instances.values():
+            writes = [call for call in calls if not rules[call.f].read_only]
+            calls[:] = [
+                replace(
+                    call, concurrent=_list_concurrent(call, writes), has_true_clocks=call.ended <= skewed_from
+                )
+                for call in calls
+            ]
+        return instances
+
+    def _check_instance(self, history: History, initial: State, calls: Sequence[ModelCall]) -> list[Evidence]:
+        if dead_end := Search(initial, calls, self.steps_max).find_dead_end():
+            return [self._explain_dead_end(history, dead_end)]
+        rules = list_rules(initial.model)
+        return _find_unchanged_version(history, (call for call in calls if rules[call.f].read_only))
+
+    def _explain_dead_end(self, history: History, dead_end: DeadEnd) -> Evidence:
+        call, (path, expected, actual), order = dead_end
+        summary = (
+            f"{_describe_call(history, call)} returned {format_value(actual)}{path and f' at {path}'}, "
+            f"but the model expects {format_value(expected)}."
+        )
+        if self.model.may_be_stale(call):
+            summary += " No earlier state gives that response either."
+        elif call.concurrent:
+            summary += " No order of the concurrent writes gives that response."
+        return _build_evidence(
+            history, f"wrong response to {call.f}", summary, order[-SHOWN_WRITES_MAX:], call
+        )
+
+    def _build_verdict(
+        self, history: History, instances: int, evidence: list[Evidence], undecided: Sequence[int | str]
+    ) -> Verdict:
+        rules = list_rules(type(self.model))
+        events = [op for op in history.ops if op.key is not None and op.f in rules]
+        answered = Counter(op.f for op in events if op.type == "ok")
+        details: dict[str, Any] = {"responses": dict(sorted(answered.items())), "instances": instances}
+        valid: Validity = "unknown"
+        if evidence:
+            evidence.sort(key=lambda one: one.accused or 0)
+            valid, summary = "invalid", evidence[0].summary
+        elif undecided:
+            summary = f"The search gave up on key {undecided[0]} after {self.steps_max:,} steps."
+        elif all(rules[f].read_only for f in answered):
+            summary = "No write got a response, so the model was not tested."
+        else:
+            valid = "valid"
+            summary = f"{answered.total():,} responses to {len(answered)} kinds of operation match the model."
+            if unanswered := sorted({op.f for op in events} - answered.keys()):
+                details["untested"] = f"No call got a response: {', '.join(unanswered)}."
+                summary += f" {details['untested']}"
+        if undecided:
+            details["undecided keys"] = list(undecided)
+        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+
+
+def _list_concurrent(call: ModelCall, writes: Iterable[ModelCall]) -> frozenset[str]:
+    invoked, completed = call.version
+    return frozenset(
+        one.f
+        for one in writes
+        if one is not call and one.version.invoked < completed and invoked < one.version.completed
+    )
+
+
+def _find_first_clock_fault_seconds(history: History) -> float:
+    times = (begun.time / 1e9 for begun, _ in history.nemesis if begun.f == CLOCK.start_operation_name)
+    return next(times, math.inf)
+
+
+def _find_unchanged_version(history: History, reads: Iterable[ModelCall]) -> list[Evidence]:
+    """Find a response that changed while its version did not. A watch or a cache would miss that change."""
+    seen: dict[bytes, ModelCall] = {}
+    for read in reads:
+        version = history.ops[int(read.version.completed)].version
+        if version is None:
+            continue
+        first = seen.setdefault(msgspec.json.encode([read.f, read.arguments, version]), read)
+        if first.response != read.response:
+            summary = (
+                f"{_describe_call(history, read)} returned {format_value(read.response)} as version {version}"
+                f", but at {first.ended:.3f} s that version was {format_value(first.response)}."
+            )
+            return [_build_evidence(history, f"unchanged version of {read.f}", summary, [first], read)]
+    return []
+
+
+def _describe_call(history: History, call: ModelCall) -> str:
+    invocation = history.ops[call.version.invoked]
+    arguments = ", ".join(f"{name}={format_value(value)}" for name, value in call.arguments.items())
+    node = f" on {invocation.node}" if invocation.node else ""
+    return f"On key {invocation.key}, {call.f}({arguments}){node} at {call.began:.3f} s"
+
+
+def _build_evidence(
+    history: History, kind: str, summary: str, earlier: Iterable[ModelCall], accused: ModelCall
+) -> Evidence:
+    events = [one.version[:1] if one.response is ANY else one.version for one in (*earlier, accused)]
+    return Evidence(
+        kind=describe.slugify(kind),
+        summary=summary,
+        operations=sorted(int(index) for pair in events for index in pair),
+        accused=accused.version.invoked,
+        key=history.ops[accused.version.invoked].key,
+        details={"kind": kind},
+    )

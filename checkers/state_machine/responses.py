@@ -1,0 +1,106 @@
+"""Compares the response that a model expects with the one that the system gave."""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple
+
+SHOWN_CHARACTERS_MAX = 400
+
+
+class _Wildcard(enum.Enum):
+    ANY = "anything"
+
+
+ANY: Final = _Wildcard.ANY
+"""The part of an expected response that matches every value."""
+
+
+class Version(NamedTuple):
+    """A placeholder for the number that a system gave to one write, such as a Raft index or a revision.
+
+    The fields are the positions of the write's invocation and completion in the history.
+    """
+
+    invoked: int
+    completed: float
+
+
+class VersionNumbers:
+    """The numbers that responses have shown for versions.
+
+    A version keeps its number, and shares it with no other. A write that began after another had completed
+    has a greater number.
+    """
+
+    def __init__(self, known: Iterable[tuple[Version, int]] = ()) -> None:
+        self.known = dict(known)
+
+    def assign(self, version: Version, number: Any) -> bool:
+        """Record the version's number, or return False if it contradicts the known ones."""
+        if version in self.known:
+            return bool(self.known[version] == number)
+        if not isinstance(number, int) or any(
+            number == taken
+            or (other.completed < version.invoked and number < taken)
+            or (version.completed < other.invoked and number > taken)
+            for other, taken in self.known.items()
+        ):
+            return False
+        self.known[version] = number
+        return True
+
+
+class Mismatch(NamedTuple):
+    """The first place at which two responses differ."""
+
+    path: str
+    """The place within the response, such as "[0].Value"; empty for the whole response."""
+    expected: Any
+    actual: Any
+
+
+def find_mismatch(expected: Any, actual: Any, numbers: VersionNumbers, path: str = "") -> Mismatch | None:
+    """Return the first difference, or None. The numbers of the versions in `expected` go into `numbers`."""
+    if expected is ANY or actual is ANY:
+        return None
+    if isinstance(expected, Version):
+        is_equal = numbers.assign(expected, actual)
+        return None if is_equal else Mismatch(path, numbers.known.get(expected, expected), actual)
+    if isinstance(expected, dict) and isinstance(actual, dict) and {*map(str, expected)} == actual.keys():
+        parts = [(f"{path}.{name}", one, actual[str(name)]) for name, one in expected.items()]
+    elif isinstance(expected, list | tuple) and isinstance(actual, list) and len(expected) == len(actual):
+        parts = [(f"{path}[{at}]", one, actual[at]) for at, one in enumerate(expected)]
+    elif isinstance(expected, set | frozenset) and isinstance(actual, list):
+        is_equal = len(expected) == len(actual) and all(_to_json(one) in actual for one in expected)
+        return None if is_equal else Mismatch(path, expected, actual)
+    elif expected == actual:
+        return None
+    elif expected is None or isinstance(expected, str | int | float | dict | list | tuple | set | frozenset):
+        return Mismatch(path, expected, actual)
+    else:
+        raise TypeError(f"its response has a {type(expected).__name__}: convert that to a JSON value")
+    for place, one, other in parts:
+        if mismatch := find_mismatch(one, other, numbers, place):
+            return mismatch
+    return None
+
+
+def format_value(value: Any) -> str:
+    """Return a part of a response as JSON of limited length."""
+    text = json.dumps(_to_json(value), ensure_ascii=False, default=repr)
+    return text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:SHOWN_CHARACTERS_MAX]}…"
+
+
+def _to_json(value: Any) -> Any:
+    if isinstance(value, Version):
+        return f"<version of event {value.invoked}>"
+    if isinstance(value, dict):
+        return {str(name): _to_json(one) for name, one in value.items()}
+    if isinstance(value, set | frozenset):
+        return sorted(map(_to_json, value), key=repr)
+    if isinstance(value, list | tuple):
+        return [*map(_to_json, value)]
+    return "<anything>" if value is ANY else value
