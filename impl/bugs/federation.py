@@ -11,6 +11,8 @@ from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.gossip.coordinates import Vivaldi, VivaldiConfig
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent import Agent
+from splitbrain.impl.server.routing import Router, _NoResponseError
+from splitbrain.impl.server.rpc import ConnectionLost
 from splitbrain.impl.server.servers import ServerList
 
 
@@ -78,3 +80,35 @@ class OvercorrectsNetworkCoordinate(Gossip):
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
         self._coordinates._vivaldi = Vivaldi(self._random, VivaldiConfig(force_share=4.0))
+
+
+class _ResendingRouter(Router):
+    async def _attempt_rpc(
+        self, address: Any, request: Request[Any], options: Options, forwarded: bool, term: int = 0
+    ) -> Reply[Any]:
+        try:
+            return await super()._attempt_rpc(address, request, options, forwarded, term)
+        except RequestFailed as error:
+            if isinstance(error.__cause__, ConnectionLost) and options.crossed and not forwarded:
+                raise _NoResponseError(str(error)) from error
+            raise
+
+
+class RetriesWritesInOtherDatacenter(Agent):
+    """Bug 121. A write to another datacenter goes to the next server there if the connection is lost."""
+
+    def __init__(self, *parts: Any, **others: Any) -> None:
+        super().__init__(*parts, **others)
+        self._router.__class__ = _ResendingRouter
+
+
+class StaysInWanPoolAfterLeave(Agent):
+    """Bug 125. A server that leaves the cluster does not leave the WAN pool."""
+
+    async def leave(self) -> None:
+        async def stay() -> None:
+            """Return without announcing the leave."""
+
+        if self.wan is not None:
+            self.wan.pool.leave = stay  # type: ignore[method-assign]
+        await super().leave()

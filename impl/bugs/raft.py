@@ -335,3 +335,12 @@ class LeasesWithoutMargin(Raft):
     def is_lease_valid(self, now_ns: int) -> bool:
         margin_ns = self._config.heartbeat_timeout_ns - self._config.leader_lease_timeout_ns
         return super().is_lease_valid(now_ns - margin_ns)
+
+
+class CountsNonvotersForReads(Raft):
+    """Bug 113. A non-voter's acknowledgement counts toward the quorum that confirms a read."""
+
+    def _find_last_confirmed_heartbeat_round(self) -> int:
+        return self._find_value_reached_by_quorum(
+            self._round, [progress.round for progress in self._progress.values()]
+        )
