@@ -81,8 +81,8 @@ def add_simulation_commands(commands: Any) -> None:
         metavar="DIR",
         help="the directory for the scenarios of failures (default: failures)",
     )
-    add_options(sweep.add_argument, "sweep")
-    sweep.set_defaults(run=_run_sweep, splitbrain_world=SIMULATED_WORLD)
+    add_options(sweep.add_argument, "sweep", store=_TrackExplicitOptionAction)
+    sweep.set_defaults(run=_run_sweep, splitbrain_world=SIMULATED_WORLD, given=())
 
     replay = commands.add_parser(
         "replay",
@@ -184,11 +184,14 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     from splitbrain import workloads
     from splitbrain.harness.assembly import build_test, explain_missing_promise
     from splitbrain.harness.simulation.sweep import SweepPlan
+    from splitbrain.harness.simulation.topologies import list_drawable_fields
 
     validate.validate_options(options)
     if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
     plan = SweepPlan.from_options(options, workloads.named(get_option_value(options, "workload")))
+    given_flags = [argument.partition("=")[0] for argument in options.given]
+    plan = msgspec.structs.replace(plan, drawn_fields=list_drawable_fields(given_flags))
     refusals = {
         name: why
         for name in plan.workloads

@@ -7,7 +7,8 @@ worthless. After each start and stop the audit checks:
 - loss and latency: not all probes cross the shaped links in time;
 - holds: no probe crosses a held link;
 - processes: killed nodes do not run, paused nodes stand still, and resumed and restarted nodes run;
-- clocks: a clock that jumped reads closer to its new time than to the right one.
+- clocks: a clock that jumped reads closer to its new time than to the right one. (The simulator checks its
+  clocks exactly as it sets them, including that the monotonic clock does not jump.)
 
 A check fails only on evidence that a slow machine cannot produce. What a world cannot probe is reported as
 unverified.

@@ -42,7 +42,7 @@ from splitbrain.harness.worlds import (
 )
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
-from splitbrain.harness.worlds.sim.clock import Clock
+from splitbrain.harness.worlds.sim.clock import EPOCH_NS, Clock
 from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.disk import Disk
 from splitbrain.harness.worlds.sim.hosts import Host
@@ -361,7 +361,14 @@ class SimCluster(metaclass=KeepsOldNames):
         return links
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        self._nodes[node].clock.set_skew(skew)
+        """Skew the node's clock. Raises InjectionError unless exactly the wall clock has jumped."""
+        clock = self._nodes[node].clock
+        before_ns = clock.monotonic_ns()
+        clock.set_skew(skew)
+        if jump_ns := clock.monotonic_ns() - before_ns:
+            raise InjectionError(f"a clock fault moved the monotonic clock of {node} by {jump_ns / 1e9:g} s")
+        if error_ns := clock.wall_ns() - (EPOCH_NS + self._loop.now_ns + skew.compute_offset_ns(0)):
+            raise InjectionError(f"the wall clock of {node} is {error_ns / 1e9:g} s from its recorded skew")
 
     async def wipe(self, node: str) -> None:
         self._nodes[node].disk.wipe()
