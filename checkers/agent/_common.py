@@ -1,0 +1,141 @@
+"""What the checkers of this package share: the periods in which time bounds hold, and the form of a verdict.
+
+All times are seconds since the run began.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from math import inf
+from typing import Any, ClassVar, NamedTuple
+
+from splitbrain.checkers._common.calls import Anomaly, Call, build_evidence_per_anomaly_kind
+from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
+from splitbrain.harness.faults import kinds
+from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start, parse_fault_name
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Validity, Verdict
+
+SLACK = 1.0
+"""An allowance for an agent that is not scheduled for a while, and for a few round trips."""
+
+
+class Span(NamedTuple):
+    """A closed interval of time."""
+
+    begin: float
+    end: float
+
+    def overlaps_any(self, others: Iterable[Span]) -> bool:
+        return any(other.begin <= self.end and self.begin <= other.end for other in others)
+
+
+def get_span(call: Call) -> Span:
+    """Return when an operation may have taken effect. The span of a crashed operation has no end."""
+    return Span(call.begun.time / 1e9, call.ended.time / 1e9 if call.ended else inf)
+
+
+def compute_deadline(begin: float, seconds: float, interruptions: Iterable[Span]) -> float:
+    """Return the end of the first `seconds` after `begin` that no interruption overlaps."""
+    for span in sorted(interruptions):
+        if span.begin <= begin + seconds:
+            begin = max(begin, span.end)
+    return begin + seconds
+
+
+class Disturbance(NamedTuple):
+    """A fault, from the invocation of its start to the completion of its stop."""
+
+    span: Span
+    kind: kinds.FaultKind
+    value: Mapping[str, Any]
+
+    def may_hit(self, node: str) -> bool:
+        return not self.kind.victims_known or node in self.value.get("nodes", (node,))
+
+
+class Disturbances:
+    """The faults of a history. The cluster is *settled* once there has been none for `settle_seconds`."""
+
+    def __init__(self, history: History, settle_seconds: float) -> None:
+        self.settle_seconds = settle_seconds
+        self.faults: list[Disturbance] = []
+        operations = [pair for pair in history.nemesis if is_fault_operation(pair[0].f)]
+        for number, (begun, ended) in enumerate(operations):
+            value = ended.value if ended and ended.error is None and isinstance(ended.value, dict) else {}
+            own = get_span(Call(begun, ended))
+            if value.get("restarted"):
+                self.faults.append(Disturbance(own, kinds.KILL, {"nodes": value["restarted"]}))
+            if is_fault_start(begun.f):
+                kind = kinds.get_fault_kind(parse_fault_name(begun.f), value)
+                stops = (Call(*pair) for pair in operations[number:] if pair[0].f == kind.stop_operation_name)
+                end = inf if kind.safety_only else next((get_span(stop).end for stop in stops), inf)
+                self.faults.append(Disturbance(Span(own.begin, end), kind, value))
+        self.clock_faults = [one.span for one in self.faults if one.kind is kinds.CLOCK]
+
+    def find_settling_time(self, before: float) -> float:
+        """Return when the cluster has recovered from its start, and from the faults that began by `before`."""
+        ends = (one.span.end for one in self.faults if one.span.begin <= before)
+        return max(ends, default=0.0) + self.settle_seconds
+
+    def is_settled(self, span: Span) -> bool:
+        return self.find_settling_time(span.end) <= span.begin
+
+    def list_stalls(self, node: str) -> list[Span]:
+        """Return when the node's timers and disk writes may have been late."""
+        return [one.span for one in self.faults if one.may_hit(node) and not one.kind.affects_only_links]
+
+    def list_restarts(self, node: str) -> list[Span]:
+        """Return when the node may have been restarted."""
+        return [
+            one.span
+            for one in self.faults
+            if one.may_hit(node) and (one.kind.kills or one.kind.restarts != "never")
+        ]
+
+    def list_disk_losses(self, node: str) -> list[Span]:
+        """Return when the node's disk may have been wiped, exchanged or damaged."""
+        return [
+            one.span
+            for one in self.faults
+            if node in one.value.get("nodes", (node,))
+            and (
+                one.kind.damages_disk
+                or one.kind.name not in kinds.KINDS
+                or (one.kind is kinds.MEMBERSHIP and one.value.get("change") not in _KEEP_THE_DISK)
+            )
+        ]
+
+
+_KEEP_THE_DISK = ("restart", "hand-over", "rename", "leave")
+
+
+class AnomalyChecker(ABC):
+    """A checker that reports the first anomaly of each kind, and counts what it was able to check."""
+
+    name: str
+    timed_kinds: ClassVar[tuple[str, ...]] = ()
+    """The kinds of evidence that a crashed node or a saturated machine can explain."""
+
+    @abstractmethod
+    def find_anomalies(self, history: History, calls: Sequence[Call], counts: Counter[str]) -> Iterator[Anomaly]:
+        """Yield the anomalies among `calls`, the operations that did not fail. Count the checks in `counts`."""
+
+    def check(self, history: History) -> Verdict:
+        calls = [
+            Call(begun, ended if ended and ended.type == "ok" else None)
+            for begun, ended in history.pairs()
+            if ended is None or ended.type != "fail"
+        ]
+        counts: Counter[str] = Counter()
+        evidence = build_evidence_per_anomaly_kind(self.find_anomalies(history, calls, counts))
+        valid: Validity = "valid"
+        summary = f"Checked {', '.join(f'{count} {what}' for what, count in sorted(counts.items()))}."
+        if evidence:
+            valid, summary = "invalid", evidence[0].summary
+        elif not counts:
+            valid, summary = "unknown", "There is nothing to check: no response could be judged."
+        details = {"checked": dict(counts), **build_lateness_excuse_details(evidence, self.timed_kinds, NEEDS_QUORUM)}
+        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
