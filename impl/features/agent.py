@@ -47,7 +47,7 @@ async def _get_agent_info(exchange: HttpExchange) -> Response:
             },
             "Member": _member_to_json(exchange.agent.get_local_member()),
             "Stats": exchange.agent.collect_stats(),
-            "Meta": {},
+            "Meta": config.node_meta,
         }
     )
 

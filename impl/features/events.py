@@ -15,8 +15,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable
-from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -101,20 +99,15 @@ class EventBuffer:
         empty."""
         return [one for one in self._events if name in ("", one[1].name)]
 
-    async def wait_for_change(
-        self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
-    ) -> None:
-        """Wait until the list of matching events changes, for at most `timeout_ns`.
+    async def wait_for_change(self, name: str, index: int, timeout_ns: int) -> None:
+        """Wait until the list of events with this name changes, for at most `timeout_ns`.
 
-        `index` identifies the list that the caller last saw; see `compute_event_list_index`. An event matches
-        if it has the given `name` and `visible(event.name)` is true. An empty `name` stands for any name.
+        `index` identifies the list that the caller last saw; see `compute_event_list_index`. An empty `name`
+        stands for any name.
         """
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
-                while (
-                    compute_event_list_index([one for one in self.list_by_name(name) if visible(one[1].name)])
-                    == index
-                ):
+                while compute_event_list_index(self.list_by_name(name)) == index:
                     await self._changed.wait()
         except TimeoutError:
             pass
@@ -183,14 +176,18 @@ async def _list_events(exchange: HttpExchange) -> Response:
     name = exchange.parameters.get("name", "")
     options = parse_options(exchange.query)
     buffer = exchange.agent.events
-    if options.min_index:
-        visible = partial((await exchange.resolve_token()).is_allowed, Access.READ, "event")
+    deadline_ns = exchange.agent.now_ns() + get_blocking_wait_ns(options)
+    while True:
+        # The token is resolved at each event. Its rights may change, or be unknown while no server responds.
+        authority = await exchange.resolve_token()
+        named = buffer.list_by_name(name)
+        events = [one for one in named if authority.is_allowed(Access.READ, "event", one[1].name)]
+        left_ns = deadline_ns - exchange.agent.now_ns()
+        if compute_event_list_index(events) != options.min_index or left_ns <= 0:
+            break
         await exchange.await_while_connected(
-            buffer.wait_for_change(name, options.min_index, get_blocking_wait_ns(options), visible)
+            buffer.wait_for_change(name, compute_event_list_index(named), left_ns)
         )
-    authority = await exchange.resolve_token()
-    named = buffer.list_by_name(name)
-    events = [one for one in named if authority.is_allowed(Access.READ, "event", one[1].name)]
     index = (b"x-consul-index", b"%d" % compute_event_list_index(events))
     return exchange.respond_with_json(
         [_event_to_json(*one) for one in events],

@@ -56,9 +56,7 @@ class UserEventBuffer(Protocol):
 
     def list_by_name(self, name: str) -> list[tuple[int, Event]]: ...
 
-    async def wait_for_change(
-        self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool]
-    ) -> None: ...
+    async def wait_for_change(self, name: str, index: int, timeout_ns: int) -> None: ...
 
 
 class WanPool(Protocol):
