@@ -42,6 +42,11 @@ def get_workload_class_paths() -> Mapping[str, str]:
         "cross-dc": "splitbrain.workloads.cross_dc:CrossDatacenterWorkload",
         "failover": "splitbrain.workloads.failover:FailoverWorkload",
         "coordinates": "splitbrain.workloads.coordinates:CoordinatesWorkload",
+        "agent": "splitbrain.workloads.agent:AgentWorkload",
+        "tokens": "splitbrain.workloads.tokens:TokensWorkload",
+        "security": "splitbrain.workloads.security:Security",
+        "snapshot": "splitbrain.workloads.snapshot:Snapshot",
+        "configuration": "splitbrain.workloads.configuration:Configuration",
     }
 
 

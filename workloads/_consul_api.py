@@ -26,7 +26,9 @@ class ConsulApi:
         self._http: HttpClient = open_client(cluster, test.options, node)
         self.close = self._http.close
 
-    async def send(self, request: str, body: Any = b"", headers: Mapping[str, str] | None = None) -> HttpResponse:
+    async def send(
+        self, request: str, body: Any = b"", headers: Mapping[str, str] | None = None
+    ) -> HttpResponse:
         """Return the response, whatever its status. A body other than bytes is sent as JSON."""
         method, path = request.split(" ", 1)
         encoded = body if isinstance(body, bytes) else msgspec.json.encode(body)

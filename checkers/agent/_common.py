@@ -76,7 +76,7 @@ class Disturbances:
         self.clock_faults = [one.span for one in self.faults if one.kind is kinds.CLOCK]
 
     def find_settling_time(self, before: float) -> float:
-        """Return when the cluster has recovered from its start, and from the faults that began by `before`."""
+        """Return when the cluster has recovered from its start and the faults that began by `before`."""
         ends = (one.span.end for one in self.faults if one.span.begin <= before)
         return max(ends, default=0.0) + self.settle_seconds
 
@@ -120,8 +120,10 @@ class AnomalyChecker(ABC):
     """The kinds of evidence that a crashed node or a saturated machine can explain."""
 
     @abstractmethod
-    def find_anomalies(self, history: History, calls: Sequence[Call], counts: Counter[str]) -> Iterator[Anomaly]:
-        """Yield the anomalies among `calls`, the operations that did not fail. Count the checks in `counts`."""
+    def find_anomalies(
+        self, history: History, calls: Sequence[Call], counts: Counter[str]
+    ) -> Iterator[Anomaly]:
+        """Yield the anomalies in `calls`, the operations that did not fail. Add each check to `counts`."""
 
     def check(self, history: History) -> Verdict:
         calls = [
@@ -137,5 +139,8 @@ class AnomalyChecker(ABC):
             valid, summary = "invalid", evidence[0].summary
         elif not counts:
             valid, summary = "unknown", "There is nothing to check: no response could be judged."
-        details = {"checked": dict(counts), **build_lateness_excuse_details(evidence, self.timed_kinds, NEEDS_QUORUM)}
+        details = {
+            "checked": dict(counts),
+            **build_lateness_excuse_details(evidence, self.timed_kinds, NEEDS_QUORUM),
+        }
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)

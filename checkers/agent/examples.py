@@ -54,9 +54,13 @@ def is_match(pattern: Any, value: Any) -> bool:
         case {"$range": [least, most]}:
             return isinstance(value, int | float) and bool(least <= value <= most)
         case dict():
-            return isinstance(value, dict) and all(is_match(one, value.get(key)) for key, one in pattern.items())
+            return isinstance(value, dict) and all(
+                is_match(one, value.get(key)) for key, one in pattern.items()
+            )
         case list():
-            return isinstance(value, list) and len(value) == len(pattern) and all(map(is_match, pattern, value))
+            return (
+                isinstance(value, list) and len(value) == len(pattern) and all(map(is_match, pattern, value))
+            )
     return bool(pattern == value)
 
 
@@ -82,7 +86,9 @@ class Examples(AnomalyChecker):
     name = "examples"
     timed_kinds = ("failed-example",)
 
-    def find_anomalies(self, history: History, calls: Sequence[Call], counts: Counter[str]) -> Iterator[Anomaly]:
+    def find_anomalies(
+        self, history: History, calls: Sequence[Call], counts: Counter[str]
+    ) -> Iterator[Anomaly]:
         disturbances = Disturbances(history, self.settle_seconds)
         examples = [call for call in calls if call.begun.f == "example"]
         for call in examples:
@@ -93,7 +99,9 @@ class Examples(AnomalyChecker):
             holds_always = step["needs"] == "nothing" and step["observed"].get("status") not in _UNAVAILABLE
             # Two runs of one example may use the same key or setting.
             twins = (get_span(one) for one in examples if one.begun.key == call.begun.key and one is not call)
-            is_due = span.begin >= (compute_watch_deadline(settled) if step["needs"] == "watches" else settled)
+            is_due = span.begin >= (
+                compute_watch_deadline(settled) if step["needs"] == "watches" else settled
+            )
             if not holds_always and (not is_due or span.overlaps_any(twins)):
                 continue
             counts["examples of watches" if step["needs"] == "watches" else "examples"] += 1

@@ -36,7 +36,14 @@ from math import inf
 from typing import Any, NamedTuple
 
 from splitbrain.checkers._common.calls import Anomaly, Call
-from splitbrain.checkers.agent._common import SLACK, AnomalyChecker, Disturbances, Span, compute_deadline, get_span
+from splitbrain.checkers.agent._common import (
+    SLACK,
+    AnomalyChecker,
+    Disturbances,
+    Span,
+    compute_deadline,
+    get_span,
+)
 from splitbrain.harness.history import History
 
 SYNC_LAG = 2 * SLACK
@@ -72,7 +79,9 @@ class _Write(NamedTuple):
 
 def _list_visible_writes(writes: Sequence[_Write], read: Span) -> list[_Write]:
     """Return the writes that began before the read ended, and were not overwritten before it began."""
-    latest = max((one.span.begin for one in writes if one.is_certain and one.span.end < read.begin), default=-inf)
+    latest = max(
+        (one.span.begin for one in writes if one.is_certain and one.span.end < read.begin), default=-inf
+    )
     return [one for one in writes if one.span.begin <= read.end and one.span.end >= latest]
 
 
@@ -86,7 +95,9 @@ class Registrations(AnomalyChecker):
     name = "registrations"
     timed_kinds = ("stale-catalog", "wrong-status")
 
-    def find_anomalies(self, history: History, calls: Sequence[Call], counts: Counter[str]) -> Iterator[Anomaly]:
+    def find_anomalies(
+        self, history: History, calls: Sequence[Call], counts: Counter[str]
+    ) -> Iterator[Anomaly]:
         disturbances = Disturbances(history, self.settle_seconds)
         for node in sorted({call.begun.node for call in calls if call.begun.node}):
             own = [call for call in calls if call.begun.node == node]
@@ -128,7 +139,10 @@ class _Agent:
         self._registrations: list[Span] = []
         # The leader removes the entries of a node that has left, possibly after the node has returned.
         self._tamperings = [
-            Span(one.span.begin, compute_deadline(one.span.end, disturbances.settle_seconds, self._list_faults()))
+            Span(
+                one.span.begin,
+                compute_deadline(one.span.end, disturbances.settle_seconds, self._list_faults()),
+            )
             for one in disturbances.faults
             if one.kind.operator_action
         ]
@@ -142,7 +156,9 @@ class _Agent:
                 if isinstance(write.value, dict) and write.value.get("reap"):
                     self._record_reaping(check_id, write)
             owner = get_service_of_check(check_id)
-            writes += [one for service, kept, one in self._removals if service == owner and check_id not in kept]
+            writes += [
+                one for service, kept, one in self._removals if service == owner and check_id not in kept
+            ]
 
     def _list_faults(self) -> list[Span]:
         return [one.span for one in self._disturbances.faults]
@@ -188,7 +204,9 @@ class _Agent:
         service_id, ttl = get_service_of_check(check_id), added.value["ttl"]
         statuses = [one for one in self._statuses[check_id] if one.span.end >= added.span.begin]
         recoveries = [
-            one.span for one in statuses if one.is_certain and (one.value is _RESET or one.value["status"] != "critical")
+            one.span
+            for one in statuses
+            if one.is_certain and (one.value is _RESET or one.value["status"] != "critical")
         ]
         for write in statuses:
             status = (added.value if write.value is _RESET else write.value)["status"]
@@ -196,10 +214,16 @@ class _Agent:
             due = self._find_earliest_firing(write.span.begin, wait)
             if not any(write.span.end < one.begin and one.end < due for one in recoveries):
                 changes = (*statuses, *self._checks[check_id], *self._services[service_id])
-                is_last = all(one.call in (None, write.call) or one.span.end < write.span.begin for one in changes)
+                is_last = all(
+                    one.call in (None, write.call) or one.span.end < write.span.begin for one in changes
+                )
                 is_certain = is_last and write.is_certain and added.is_certain
-                is_certain &= not any(one.value is _ANYTHING and one.span.end > write.span.begin for one in changes)
-                end = compute_deadline(write.span.end, ttl + REAP_SECONDS + REAP_INTERVAL + SLACK, self._stalls)
+                is_certain &= not any(
+                    one.value is _ANYTHING and one.span.end > write.span.begin for one in changes
+                )
+                end = compute_deadline(
+                    write.span.end, ttl + REAP_SECONDS + REAP_INTERVAL + SLACK, self._stalls
+                )
                 self._remove_service(service_id, _Write(Span(due, end), None, is_certain, write.call))
 
     def _find_earliest_firing(self, start: float, seconds: float) -> float:
@@ -242,19 +266,25 @@ class _Agent:
             if any(one.value is _ANYTHING for one in visible):
                 continue
             what = f"showed {key} as {check or 'absent'}"
-            added = [one for one in visible if (one.value and one.value["notes"]) == (check and check["notes"])]
+            added = [
+                one for one in visible if (one.value and one.value["notes"]) == (check and check["notes"])
+            ]
             if not added:
                 yield _make_anomaly("wrong check", call, what, visible)
             elif check:
                 statuses = _list_visible_writes(self._statuses[key], span)
                 if not any(self._can_explain_status(one, added[0].value, check, span) for one in statuses):
-                    yield _make_anomaly("wrong status", call, f"{what}; it is defined as {added[0].value}", statuses)
+                    yield _make_anomaly(
+                        "wrong status", call, f"{what}; it is defined as {added[0].value}", statuses
+                    )
                 if service_id := get_service_of_check(key):
                     owners = _list_visible_writes(self._services[service_id], span)
                     if not any(_is_owner(one.value, check) for one in owners):
                         yield _make_anomaly("check without its service", call, what, [*added, *owners])
 
-    def _can_explain_status(self, write: _Write, definition: Mapping[str, Any], shown: Mapping[str, Any], span: Span) -> bool:
+    def _can_explain_status(
+        self, write: _Write, definition: Mapping[str, Any], shown: Mapping[str, Any], span: Span
+    ) -> bool:
         """Return whether a check may look like `shown` during `span`, if `write` last set its status.
 
         The catalog is read without the output, because a change of the output alone is synced later.
@@ -267,12 +297,16 @@ class _Agent:
         if "finds" in definition:  # a stall may have made the last attempt time out
             is_recent_stall = Span(span.begin - seconds - SLACK, span.end).overlaps_any(self._stalls)
             return is_recent_stall or shown["status"] == definition["finds"]
-        is_expired = shown["status"] == "critical" and shown.get("output", "TTL expired").startswith("TTL expired")
+        is_expired = shown["status"] == "critical" and shown.get("output", "TTL expired").startswith(
+            "TTL expired"
+        )
         return bool(is_expired) and span.end >= self._find_earliest_firing(write.span.begin, seconds)
 
 
 def _is_owner(service: Any, check: Mapping[str, Any]) -> bool:
-    return service is _ANYTHING or (service is not None and [service["Name"], service["Tags"]] == check["service"])
+    return service is _ANYTHING or (
+        service is not None and [service["Name"], service["Tags"]] == check["service"]
+    )
 
 
 def _make_anomaly(kind: str, call: Call, what: str, writes: Sequence[_Write]) -> Anomaly:

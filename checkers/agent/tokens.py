@@ -78,7 +78,9 @@ class Tokens(AnomalyChecker):
     name = "tokens"
     timed_kinds = ("late-revocation", "wrongful-denial", "ignored-down-policy")
 
-    def find_anomalies(self, history: History, calls: Sequence[Call], counts: Counter[str]) -> Iterator[Anomaly]:
+    def find_anomalies(
+        self, history: History, calls: Sequence[Call], counts: Counter[str]
+    ) -> Iterator[Anomaly]:
         tokens: dict[object, _Token] = defaultdict(_Token)
         decisions: list[_Decision] = []
         for call in calls:
@@ -88,11 +90,15 @@ class Tokens(AnomalyChecker):
             elif call.begun.f == "revoke":
                 token.revocations.append(call)
                 if call.ended and call.ended.value:
-                    yield Anomaly("revoked token", f"a blocking query saw a write that followed {call}", (call,))
+                    yield Anomaly(
+                        "revoked token", f"a blocking query saw a write that followed {call}", (call,)
+                    )
             elif call.begun.f == "use" and call.ended:
                 own = [_Decision(call, *row) for row in call.ended.value]
                 decisions += own
-                token.local_decisions[str(call.begun.node)] += [one for one in own if one.authorizer == "agent"]
+                token.local_decisions[str(call.begun.node)] += [
+                    one for one in own if one.authorizer == "agent"
+                ]
         disturbances, states = Disturbances(history, self.settle_seconds), list_cluster_fault_states(history)
         isolations = {node: list(self._find_isolations(node, states)) for node in self.servers}
         for decision in decisions:
@@ -150,7 +156,9 @@ class Tokens(AnomalyChecker):
             if self.down_policies[node] == "deny":
                 return "ignored down policy", False
             allowed = (get_span(one.call) for one in token.local_decisions[node] if one.is_allowed)
-            if not may_be_expired and any(isolation.begin + slack < one.begin and one.end < span.begin for one in allowed):
+            if not may_be_expired and any(
+                isolation.begin + slack < one.begin and one.end < span.begin for one in allowed
+            ):
                 return "ignored down policy", True
         may_have_ended = may_be_expired or any(one.begin <= span.end for one in revocations)
         if not may_have_ended and span.begin > max(created.end, settled) + slack:
@@ -162,7 +170,9 @@ class Tokens(AnomalyChecker):
         for state in states:
             if not state.vague and state.list_running_nodes([node]):
                 relays = [one for one in self.servers[node] if _may_reach(state, node, one)]
-                if not any(_may_reach(state, one, primary) for one in relays for primary in self.primary_servers):
+                if not any(
+                    _may_reach(state, one, primary) for one in relays for primary in self.primary_servers
+                ):
                     yield Span(state.begin_ns / 1e9, state.end_ns / 1e9)
 
 

@@ -48,7 +48,7 @@ COMPARISONS: Mapping[str, Callable[[Instance], bool]] = {
     'Service.ID matches "[01]$"': lambda one: one["ID"].endswith(("0", "1")),
     'Service.Address not matches "^192"': lambda one: not one["Address"].startswith("192"),
 }
-"""The comparisons of a filter. A filter is one of them, or a list of "not", "and" or "or" and its operands."""
+"""A filter is one of these comparisons, or a list of "not", "and" or "or" and its operands."""
 
 
 @dataclass
@@ -64,17 +64,26 @@ class Views(AnomalyChecker):
 
     name = "views"
 
-    def find_anomalies(self, history: History, calls: Sequence[Call], counts: Counter[str]) -> Iterator[Anomaly]:
+    def find_anomalies(
+        self, history: History, calls: Sequence[Call], counts: Counter[str]
+    ) -> Iterator[Anomaly]:
         disturbances = Disturbances(history, self.settle_seconds)
         for call in calls:
             if call.begun.f != "view" or call.ended is None:
                 continue
-            node, query, result, span = str(call.begun.node), call.begun.value, call.ended.value, get_span(call)
+            node, query, result, span = (
+                str(call.begun.node),
+                call.begun.value,
+                call.ended.value,
+                get_span(call),
+            )
             is_one_replica = node in self.servers and not span.overlaps_any(disturbances.list_restarts(node))
             if len(set(result["indexes"])) > 1 or not (is_one_replica or disturbances.is_settled(span)):
                 continue
             if result["changed"]:
-                yield Anomaly("unchanged index", f"{call} saw two states at index {result['indexes'][0]}", (call,))
+                yield Anomaly(
+                    "unchanged index", f"{call} saw two states at index {result['indexes'][0]}", (call,)
+                )
                 continue
             instances = [one for one in result["instances"] if _is_selected(one, query)]
             if query["via"] == "dns":
@@ -86,7 +95,8 @@ class Views(AnomalyChecker):
                 counts["lists"] += 1
                 allowed = [_compute_list(instances, query)]
             if sorted(result["shown"]) not in map(sorted, allowed):
-                text = f"{call} for {call.begun.key} with {query} showed {result['shown']}, not {sorted(allowed[0])}"
+                view = f"{call} for {call.begun.key} with {query}"
+                text = f"{view} showed {result['shown']}, not {sorted(allowed[0])}"
                 yield Anomaly("wrong answer" if query["via"] == "dns" else "wrong list", text, (call,))
 
 

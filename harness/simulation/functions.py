@@ -47,4 +47,12 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "cross-dc": _REGISTER,
     "failover": (*_SERVICES, "nearest"),
     "coordinates": ("coordinates",),
+    "agent": (
+        *("register", "deregister", "add-check", "remove-check", "update", "maintain", "tamper"),
+        *("read-agent", "read-catalog", "view", "example"),
+    ),
+    "tokens": ("create", "revoke", "use", "ping"),
+    "security": ("install", "rotate", "remove", "list", "ping", "connect", "read"),
+    "snapshot": ("read", "write", "save", "restore", "damage", "watch"),
+    "configuration": ("reload", "reject", "renew", "limit", "token", "inspect", "monitor", "read"),
 }

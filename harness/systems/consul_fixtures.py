@@ -1,7 +1,7 @@
 """The agent configuration that the workloads `agent` and `tokens` rely on. Each names its part as a feature.
 
     discovery     DNS options, node metadata, HTTP options, a service, and one watch of each type
-    token-cache   a short `acl.token_ttl`, and a different `acl.down_policy` from node to node
+    token-cache   a short `acl.token_ttl`, an `acl.down_policy`, and a service and a check to protect
 
 Options differ between the nodes, so that one run tests several values.
 """
@@ -20,8 +20,14 @@ OWN_API = "http://127.0.0.1:8500"
 
 TOKEN_TTL_SECONDS = 2
 
-DISCOVERY_KEYS = frozenset({"domain", "alt_domain", "dns_config", "node_meta", "http_config", "watches"})
+_PASSING = {"ttl": "24h", "status": "passing"}
+
+DISCOVERY_KEYS = frozenset(
+    {"domain", "alt_domain", "dns_config", "node_meta", "http_config", "service", "watches", "connect"}
+)
 """The configuration keys that a run with `discovery` must not override."""
+TOKEN_CACHE_KEYS = frozenset({"acl", "primary_datacenter", "service", "check"})
+"""The configuration keys that a run with `token-cache` must not override."""
 
 
 def has_only_passing(options: Options, node: str) -> bool:
@@ -43,11 +49,15 @@ def get_down_policy(options: Options, node: str) -> str:
 def add_fixtures(
     config: Mapping[str, Any], features: Collection[str], options: Options, node: str
 ) -> dict[str, Any]:
-    """Return a node's configuration with the fixtures that `features` names. `options` has all datacenters."""
+    """Return a node's configuration with the fixtures in `features`. `options` has all datacenters."""
     extended = dict(config)
     if "token-cache" in features:
         cache = {"token_ttl": f"{TOKEN_TTL_SECONDS}s", "down_policy": get_down_policy(options, node)}
         extended["acl"] = config.get("acl", {}) | cache
+        # The down policy applies only after this timeout, which must be shorter than an operation's.
+        extended["performance"] = config["performance"] | {"rpc_hold_timeout": "1s"}
+        extended["service"] = {"name": "guarded", "check": _PASSING}
+        extended["check"] = {"name": "own", **_PASSING}
     if "discovery" in features:
         extended |= {
             "alt_domain": "test",
@@ -58,7 +68,7 @@ def add_fixtures(
             },
             "node_meta": {"rack": f"r{options.nodes.index(node) % 2}"},
             "http_config": {"response_headers": {"X-Test": "yes"}, "block_endpoints": ["/v1/kv/blocked"]},
-            "service": {"name": "configured", "port": 81, "check": {"ttl": "24h", "status": "passing"}},
+            "service": {"name": "configured", "port": 81, "check": _PASSING},
             "watches": _build_watches(node),
         }
     return extended

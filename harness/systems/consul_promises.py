@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise
+from splitbrain.harness.systems.consul_fixtures import DISCOVERY_KEYS, TOKEN_CACHE_KEYS
 
 MANUAL = "docs/proconsul/consul.md, Promises"
 
@@ -72,7 +73,25 @@ def build_proconsul_promises(
     """
     promised = _build_common_promises(options, bounds, max_stale_seconds)
     promised |= _build_model_promise(options, "proconsul")
+    if bounds is not None:
+        promised |= _build_agent_promises(options)
     return {name: replace(one, source=MANUAL) for name, one in promised.items()}
+
+
+def _build_agent_promises(options: Options) -> dict[str, Promise]:
+    """Return the promises that rest on `consul_fixtures`, unless the user's settings override those."""
+    settings, promised = options.apply_upgrade().extra or {}, {}
+    if options.datacenters == 1 and DISCOVERY_KEYS.isdisjoint(settings):
+        promised["agent"] = Promise(
+            "An agent keeps its services and checks as they were last registered, and runs the checks on "
+            "time. The catalog follows the agent, and DNS and watches follow the catalog."
+        )
+    if TOKEN_CACHE_KEYS.isdisjoint(settings):
+        promised["tokens"] = Promise(
+            "A token opens only what its policies allow. After a revocation it stops working within the "
+            "token TTL. An agent that is cut off follows its down policy."
+        )
+    return promised
 
 
 def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
@@ -83,10 +102,6 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
     or is None if they are unknown.
     """
     promised = _build_common_promises(options, bounds, None) | _build_model_promise(options, "consul")
-    if options.reads == "consistent" and options.datacenters == 1:
-        promised["leases"] = Promise(
-            "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
-        )
     unpromised = ["events", "gossip", "coordinates"]
     if "discovery_max_stale" in (
         options.apply_upgrade().extra or {}
@@ -116,6 +131,10 @@ def _build_common_promises(
     options: Options, bounds: MembershipBounds | None, max_stale_seconds: float | None
 ) -> dict[str, Promise]:
     promised = _build_kv_workload_promises(options, max_stale_seconds)
+    if options.reads == "consistent" and options.datacenters == 1:
+        promised["leases"] = Promise(
+            "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
+        )
     if options.datacenters == 1:
         return promised | ({} if bounds is None else _build_gossip_promises(options, bounds))
     reads = promised["register"]

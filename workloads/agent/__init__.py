@@ -43,6 +43,7 @@ class AgentWorkload(Workload):
     name = "agent"
     features = frozenset({"dns", "discovery"})
     time_limit = 16.0
+    sweep_weight = 7
 
     def generator(self, test: Test) -> Source:
         random, nodes = test.make_random_generator("agent"), test.nodes[: test.concurrency]
@@ -52,7 +53,9 @@ class AgentWorkload(Workload):
 
         def on_nodes(source: Source, *, is_quiet: bool = False) -> Source:
             return gen.on_threads(
-                lambda thread: isinstance(thread, int) and (test.get_node_of_thread(thread) == quiet) == is_quiet,
+                lambda thread: (
+                    isinstance(thread, int) and (test.get_node_of_thread(thread) == quiet) == is_quiet
+                ),
                 source,
             )
 
@@ -66,7 +69,12 @@ class AgentWorkload(Workload):
             names = [name for name, example in EXAMPLES.items() if example.needs == needs]
             random.shuffle(names)
             times = (gen.nanoseconds(begin + seconds * number / len(names)) for number in range(len(names)))
-            return on_nodes([Operation("example", f"x{time // 10**6}", name, time=time) for name, time in zip(names, times, strict=True)])
+            return on_nodes(
+                [
+                    Operation("example", f"x{time // 10**6}", name, time=time)
+                    for name, time in zip(names, times, strict=True)
+                ]
+            )
 
         stages = gen.concat(
             gen.time_limit(test.time_limit, draw(BUSY_RATE, operations.CHANGES | operations.LOCAL_READS)),
@@ -92,7 +100,10 @@ class AgentWorkload(Workload):
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
         settled = test.time_limit + get_discovery_bound_seconds(test) + MARGIN_SECONDS
-        return max(compute_watch_deadline(settled) - test.time_limit, MARGIN_SECONDS + SYNC_INTERVAL) + MARGIN_SECONDS
+        return (
+            max(compute_watch_deadline(settled) - test.time_limit, MARGIN_SECONDS + SYNC_INTERVAL)
+            + MARGIN_SECONDS
+        )
 
     def get_blocking_seconds(self, operation: Operation) -> float:
         return 4.0 if operation.f == "example" else 0.0

@@ -7,7 +7,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 from urllib.parse import urlencode
 
-from splitbrain.checkers.agent.registrations import CHECK_INTERVAL, MAINTENANCE_CHECK, REAP_SECONDS, get_service_of_check
+from splitbrain.checkers.agent.registrations import (
+    CHECK_INTERVAL,
+    MAINTENANCE_CHECK,
+    REAP_SECONDS,
+    get_service_of_check,
+)
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul_client import check_response
@@ -51,7 +56,12 @@ class AgentClient:
                 first, instances = await self._list_instances(key)
                 shown = await (self._resolve if value["via"] == "dns" else self._fetch_list)(key, value)
                 second, again = await self._list_instances(key)
-                return {"instances": instances, "shown": shown, "indexes": [first, second], "changed": instances != again}
+                return {
+                    "instances": instances,
+                    "shown": shown,
+                    "indexes": [first, second],
+                    "changed": instances != again,
+                }
             case "example":
                 run = ExampleRun(self._test, self._cluster, self._node, await self._fetch_node_name(), value)
                 return await run.perform(EXAMPLES[key])
@@ -70,7 +80,10 @@ class AgentClient:
         kept = {"Address": self._cluster.address(self._node), "SkipNodeUpdate": True}
         changes: dict[str, tuple[str, dict[str, Any]]] = {
             "add-service": ("register", {**kept, "Service": {"ID": service_id, "Service": "web", "Port": 1}}),
-            "add-check": ("register", {**kept, "Check": {"CheckID": "ttl", "Name": "x", "Status": "warning"}}),
+            "add-check": (
+                "register",
+                {**kept, "Check": {"CheckID": "ttl", "Name": "x", "Status": "warning"}},
+            ),
             "remove-service": ("deregister", {"ServiceID": service_id}),
             "remove-check": ("deregister", {"CheckID": f"ttl:{service_id}"}),
         }
@@ -126,7 +139,9 @@ class AgentClient:
                 rows = await self._api.call(f"GET health/checks/{service}{query}")
                 line = "{Node} {CheckID} {Status}"
             case _:
-                rows = await self._api.call(f"GET health/state/{view['state']}{query}&filter=ServiceName=={service}")
+                rows = await self._api.call(
+                    f"GET health/state/{view['state']}{query}&filter=ServiceName=={service}"
+                )
                 line = "{Node} {CheckID} {Status}"
         return [line.format_map(row) for row in rows]
 
@@ -170,11 +185,16 @@ def _summarize_service(service: Mapping[str, Any]) -> dict[str, Any]:
     return {"Name": service["Service"], "Tags": service["Tags"] or [], "Meta": service["Meta"] or {}, **same}
 
 
-def _summarize_node(services: Iterable[Any], checks: Iterable[Any], fields: tuple[str, ...]) -> dict[str, Any]:
+def _summarize_node(
+    services: Iterable[Any], checks: Iterable[Any], fields: tuple[str, ...]
+) -> dict[str, Any]:
     return {
-        "services": {one["ID"]: _summarize_service(one) for one in services if _DRAWN_ID.fullmatch(one["ID"])},
+        "services": {
+            one["ID"]: _summarize_service(one) for one in services if _DRAWN_ID.fullmatch(one["ID"])
+        },
         "checks": {
-            one["CheckID"]: {name.lower(): one[name] for name in fields} | {"service": [one["ServiceName"], one["ServiceTags"] or []]}
+            one["CheckID"]: {name.lower(): one[name] for name in fields}
+            | {"service": [one["ServiceName"], one["ServiceTags"] or []]}
             for one in checks
             if _DRAWN_ID.fullmatch(one["CheckID"])
         },

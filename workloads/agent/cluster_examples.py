@@ -20,7 +20,10 @@ async def describe_agent(run: ExampleRun) -> None:
     role = {"dc": "dc1", "role": "consul" if is_server else "node"}
     member = {"Name": run.node_name, "Addr": address, "Port": GOSSIP_PORT, "Status": 1, "Tags": role}
     meta = {"rack": f"r{run.test.nodes.index(run.node) % 2}"}
-    await run.expect("GET agent/self", {"Config": {"Datacenter": "dc1", "Server": is_server}, "Member": member, "Meta": meta})
+    await run.expect(
+        "GET agent/self",
+        {"Config": {"Datacenter": "dc1", "Server": is_server}, "Member": member, "Meta": meta},
+    )
     await run.put(f"agent/join/{run.cluster.address(run.test.nodes[0])}")
     alive = [{"Addr": run.cluster.address(node), "Status": 1} for node in run.test.nodes]
     await run.expect("GET agent/members", has(member, *alive))
@@ -37,12 +40,16 @@ async def reload_configuration(run: ExampleRun) -> None:
     await run.put("agent/reload")
     node = {"Node": {"Meta": {"rack": text("^r")}}, "Services": has({"ID": "configured", "Tags": []})}
     await run.expect(f"GET catalog/node-services/{run.node_name}", node, poll=True)
-    await run.expect("GET agent/checks?filter=ServiceID==configured", {"service:configured": {"Status": "warning"}})
+    await run.expect(
+        "GET agent/checks?filter=ServiceID==configured", {"service:configured": {"Status": "warning"}}
+    )
 
 
 async def describe_servers(run: ExampleRun) -> None:
     """All endpoints name the same servers and the same leader."""
-    addresses = [f"{run.cluster.address(node)}:{SERVER_PORT}" for node in run.test.nodes[: run.test.options.servers]]
+    addresses = [
+        f"{run.cluster.address(node)}:{SERVER_PORT}" for node in run.test.nodes[: run.test.options.servers]
+    ]
     await run.expect("GET status/peers", {"$all": [has(*addresses), {"$size": len(addresses)}]})
     leader = await run.expect("GET status/leader", text(f"^({'|'.join(addresses)})$"))
     servers = has(*({"Address": one, "Leader": one == leader, "Voter": True} for one in addresses))
@@ -50,8 +57,12 @@ async def describe_servers(run: ExampleRun) -> None:
     healthy = {"Healthy": True, "FailureTolerance": (len(addresses) - 1) // 2}
     await run.expect("GET operator/autopilot/health", {**healthy, "Servers": servers}, poll=True)
     states = {one["ID"]: {"Status": "leader" if one["Leader"] else "voter"} for one in peers}
-    await run.expect("GET operator/autopilot/state", {**healthy, "Servers": states, "Voters": has(*states)}, poll=True)
-    await run.expect("GET kv/none", status=404, headers={"x-consul-knownleader": "true", "x-consul-lastcontact": "0"})
+    await run.expect(
+        "GET operator/autopilot/state", {**healthy, "Servers": states, "Voters": has(*states)}, poll=True
+    )
+    await run.expect(
+        "GET kv/none", status=404, headers={"x-consul-knownleader": "true", "x-consul-lastcontact": "0"}
+    )
     await run.expect("GET health/service/consul", has(*({"Node": {"Node": one["Node"]}} for one in peers)))
 
 
@@ -77,7 +88,9 @@ async def count_mesh_services(run: ExampleRun) -> None:
     after = before | {kind: before[kind] + 1 for kind in ("connect-proxy", "connect-native")}
     await run.expect("GET operator/usage?global", {"Usage": {"dc1": {"ConnectServiceInstances": after}}})
     await run.expect(f"GET health/connect/{name}", {"$size": 2})
-    await run.expect(f"GET catalog/connect/{name}", has({"ServiceID": name}, {"ServiceKind": "connect-proxy"}))
+    await run.expect(
+        f"GET catalog/connect/{name}", has({"ServiceID": name}, {"ServiceKind": "connect-proxy"})
+    )
     await run.put("catalog/deregister", {"Node": name})
 
 
@@ -90,7 +103,9 @@ async def filter_events(run: ExampleRun) -> None:
     await run.expect(f"PUT event/fire/{name}", send=bytes(2000), status=500)
     event = await run.put(f"event/fire/{name}?node={run.node_name}&service={name}&tag=bl.e", b"abc")
     await run.await_event(event["ID"])
-    await run.expect(f"GET event/list?name={name}", [{"ID": event["ID"], "Payload": "YWJj", "TagFilter": "bl.e"}])
+    await run.expect(
+        f"GET event/list?name={name}", [{"ID": event["ID"], "Payload": "YWJj", "TagFilter": "bl.e"}]
+    )
     blocking = f"GET event/list?name={name}&index={run.headers['x-consul-index']}&wait=300ms"
     await run.expect(blocking, {"$size": 1}, seconds={"$range": [0.25, 2]})
     await run.put(f"agent/service/deregister/{name}")
@@ -102,15 +117,24 @@ async def sort_by_distance(run: ExampleRun) -> None:
     a, b, c, d = nodes = [name + letter for letter in "abcd"]
     for node in nodes:
         entries = {"Service": {"Service": name}, "Check": {"Name": name, "ServiceID": name}}
-        await run.put("catalog/register", {"Node": node, "Address": "192.0.2.6", "NodeMeta": {"run": name}, **entries})
+        await run.put(
+            "catalog/register", {"Node": node, "Address": "192.0.2.6", "NodeMeta": {"run": name}, **entries}
+        )
     place = {"Error": 1.0, "Adjustment": 0.0, "Height": 0.001}
     for node, x in ((f"{name}e", 0.0), (b, 0.9), (b, 0.1), (c, 0.5), (d, 0.2)):
         await run.put("coordinate/update", {"Node": node, "Coord": {**place, "Vec": [x, *[0.0] * 7]}})
     await run.expect("PUT coordinate/update", send={"Node": a, "Coord": {**place, "Vec": [1.0]}}, status=500)
     await run.expect(f"GET coordinate/node/{d}", [{"Node": d, "Coord": place}], poll=True)
-    for path in (f"catalog/service/{name}?", f"health/checks/{name}?", f"catalog/nodes?node-meta=run:{name}&", f"health/state/any?filter=Name=={name}&"):
+    for path in (
+        f"catalog/service/{name}?",
+        f"health/checks/{name}?",
+        f"catalog/nodes?node-meta=run:{name}&",
+        f"health/state/any?filter=Name=={name}&",
+    ):
         await run.expect(f"GET {path}near={d}", [{"Node": node} for node in (d, b, c, a)])
-    await run.expect(f"GET health/service/{name}?near={c}", [{"Node": {"Node": node}} for node in (c, d, b, a)])
+    await run.expect(
+        f"GET health/service/{name}?near={c}", [{"Node": {"Node": node}} for node in (c, d, b, a)]
+    )
     await run.expect(f"GET catalog/service/{name}?near={a}", [{"Node": node} for node in nodes])
     await run.expect("GET coordinate/nodes", has({"Node": b}, {"Node": c}))
     for node in nodes:
@@ -144,7 +168,9 @@ async def resolve_nodes(run: ExampleRun) -> None:
     await run.put("catalog/register", {**node, "Address": "host.invalid", "Service": service})
     await run.expect_dns(f"A {host}", "NOERROR", "7 CNAME host.invalid.")
     await run.expect_dns("PTR 1.100.51.198.in-addr.arpa", *NO_NAME)
-    await run.expect_dns(f"PTR {ip_address('2001:db8::7').reverse_pointer}", "NOERROR", text(f"PTR {name}.service"))
+    await run.expect_dns(
+        f"PTR {ip_address('2001:db8::7').reverse_pointer}", "NOERROR", text(f"PTR {name}.service")
+    )
     await run.put("catalog/deregister", {"Node": name})
     await run.expect_dns(f"A {host}", *NO_NAME)
 
@@ -155,7 +181,14 @@ async def resolve_zone(run: ExampleRun) -> None:
     if run.test.options.servers >= 3:  # a smaller cluster may still list a server under its former name
         await run.expect_dns("NS consul", "NOERROR", *servers * 3)
     await run.expect_dns("A c0000201.addr.dc1.consul", "NOERROR", "7 A 192.0.2.1")
-    for name in ("xyz.addr", "service", "nonsense", "none.query", "consul.service.a.b", "consul.service.nowhere"):
+    for name in (
+        "xyz.addr",
+        "service",
+        "nonsense",
+        "none.query",
+        "consul.service.a.b",
+        "consul.service.nowhere",
+    ):
         await run.expect_dns(f"A {name}.consul", *NO_NAME)
     await run.expect_dns("A host.invalid", "REFUSED")
 
@@ -169,7 +202,9 @@ async def resolve_prepared_query(run: ExampleRun) -> None:
     id_ = (await run.expect("POST query", send=query))["ID"]
     target = f"{name}.node.dc1.consul."
     for question in (f"_{name}._tcp.query", f"_{name}._tcp"):
-        await run.expect_dns(f"SRV {question}.consul", "NOERROR", f"3 SRV 1 1 8 {target}", f"{target} 3 A 192.0.2.4")
+        await run.expect_dns(
+            f"SRV {question}.consul", "NOERROR", f"3 SRV 1 1 8 {target}", f"{target} 3 A 192.0.2.4"
+        )
     await run.put(f"query/{id_}", {**query, "DNS": {"TTL": "11s"}})
     await run.expect_dns(f"A {id_}.query.consul", "NOERROR", "11 A 192.0.2.4")
     await run.put("catalog/deregister", {"Node": name})

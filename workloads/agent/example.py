@@ -89,12 +89,17 @@ class ExampleRun:
                     begun = now()
                     response = await self._api.send(request, send, send_headers)
                     self.headers, seconds = response.headers, round(now() - begun, 3)
-                    seen = {"status": response.status, "body": decode_body(response), "headers": self.headers, "seconds": seconds}
+                    seen = {
+                        "status": response.status,
+                        "body": decode_body(response),
+                        "headers": self.headers,
+                        "seconds": seconds,
+                    }
                     observed = {name: seen[name] for name in expected}
                     if not poll or is_match(expected, observed):
                         break
                     await asyncio.sleep(POLL_SECONDS)
-        self._record_step(request, expected, observed)
+        self._record_step(f"{request} with {send!s:.200}" if send else request, expected, observed)
         return observed["body"]
 
     async def put(self, path: str, send: Any = b"") -> Any:
@@ -102,7 +107,7 @@ class ExampleRun:
         return await self.expect(f"PUT {path}", send=send)
 
     async def expect_wakeup(self, request: str, body: Any, change: str, send: Any = b"") -> None:
-        """Expect a blocking query to wait until its time is over, and then until another client's `change`."""
+        """Expect a blocking query to time out, and then to be woken by another client's `change`."""
         await self.expect(f"{request}&wait=300ms", seconds={"$range": [0.25, RESPONSE_SECONDS]})
         other = ConsulApi(self.test, self.cluster, self.node)
         waiting = asyncio.ensure_future(self.expect(f"{request}&wait=1m", body))
@@ -122,8 +127,9 @@ class ExampleRun:
         """
         if self.node in self.test.nodes[: self.test.options.servers]:
             await self.expect("GET event/list", has({"ID": event_id}), poll=True)
-        while not is_match(has({"ID": event_id}), await self.expect("GET event/list")):
-            await asyncio.sleep(POLL_SECONDS)
+        request = "GET event/list"
+        while not is_match(has({"ID": event_id}), await self.expect(request)):
+            request = f"GET event/list?wait=1s&index={self.headers['x-consul-index']}"
 
     async def expect_dns(self, question: str, *lines: Any) -> None:
         """Expect the response to a question such as "A n1.node.consul" to have exactly these lines.
@@ -134,7 +140,10 @@ class ExampleRun:
         expected, shown = {"$all": [has(*lines), {"$size": len(lines)}]}, []
         with suppress(TimeoutError):
             async with asyncio.timeout(RESPONSE_SECONDS):
-                while not is_match(expected, shown := await resolve_name(self.cluster, self.node, name, record_type)):
+                while True:
+                    shown = await resolve_name(self.cluster, self.node, name, record_type)
+                    if is_match(expected, shown):
+                        break
                     await asyncio.sleep(POLL_SECONDS)
         self._record_step(question, {"body": expected}, {"body": shown})
 

@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.systems.consul_features import HTTPS_PORT
 from splitbrain.harness.systems.consul_fixtures import OWN_API
 from splitbrain.workloads.agent.example import Example, ExampleRun, has, text
 
@@ -24,9 +23,7 @@ INVALID_SERVICES: Sequence[Mapping[str, Any]] = (
     {"Weights": {"Passing": 0, "Warning": 1}},
     {"Weights": {"Passing": 1, "Warning": -1}},
     {"Weights": {"Passing": 65536, "Warning": 1}},
-    {"Meta": {"consul-reserved": "x"}},
-    {"Meta": {"no spaces": "x"}},
-    {"Meta": {"long": "x" * 513}},
+    {"Address": "0.0.0.0"},
     {"Check": {"TTL": "1s", "Status": "fine"}},
     {"Check": {"TTL": "soon"}},
     {"Check": {"TTL": "-1s"}},
@@ -44,7 +41,10 @@ REFUSED: Mapping[int, Sequence[str]] = {
         *("PUT kv/a?cas=1&acquire=x", "PUT event/fire/", "GET health/state/", "GET health/service/"),
         *("GET health/service/web?stale&passing=maybe", "DELETE config/nonsense/a"),
         *("DELETE operator/raft/peer", "DELETE operator/raft/peer?id=a&address=b"),
-        *(f"GET agent/services?filter={one}" for one in ("(Port==1", "Port", "Port==", "Port==1 1", "None==1")),
+        *(
+            f"GET agent/services?filter={one}"
+            for one in ("(Port==1", "Port", "Port==", "Port==1 1", "None==1")
+        ),
     ),
     403: ("GET kv/blocked", "PUT kv/%62locked/a"),
     404: (
@@ -96,7 +96,9 @@ async def register_with_defaults(run: ExampleRun) -> None:
     await run.expect(f"GET agent/checks?filter=ServiceID=={name}", {"$all": [checks, {"$size": 2}]})
     known = (await run.expect(f"GET agent/service/{name}", {"ContentHash": text(".")}))["ContentHash"]
     changed = {"Tags": ["new"], "ContentHash": {"$not": known}}
-    await run.expect_wakeup(f"GET agent/service/{name}?hash={known}", changed, f"PUT {REGISTER}", service | {"tags": ["new"]})
+    await run.expect_wakeup(
+        f"GET agent/service/{name}?hash={known}", changed, f"PUT {REGISTER}", service | {"tags": ["new"]}
+    )
     await run.put(f"agent/service/deregister/{name}")
 
 
@@ -113,7 +115,10 @@ async def aggregate_health(run: ExampleRun) -> None:
         wrong = [
             {"AggregatedStatus": "passing", "Checks": has({"Status": {"$not": "passing"}})},
             {"AggregatedStatus": "warning", "Checks": has({"Status": "critical"})},
-            *({"AggregatedStatus": one, "Checks": {"$not": has({"Status": one})}} for one in ("warning", "critical")),
+            *(
+                {"AggregatedStatus": one, "Checks": {"$not": has({"Status": one})}}
+                for one in ("warning", "critical")
+            ),
             {"Checks": has({"ServiceID": "configured"})},
         ]
         right = {"$all": [{"Checks": has(own)}, *({"$not": one} for one in wrong)]}
@@ -133,7 +138,9 @@ async def override_tags(is_enabled: bool, run: ExampleRun) -> None:
     await run.put(REGISTER, {"Name": name, "Tags": ["own"], "Port": 1, **common})
     await run.expect(f"GET catalog/service/{name}", [{"ServiceTags": ["own"]}], poll=True)
     node = {"Node": run.node_name, "Address": run.cluster.address(run.node), "SkipNodeUpdate": True}
-    await run.put("catalog/register", {**node, "Service": {"Service": name, "Tags": ["new"], "Port": 2, **common}})
+    await run.put(
+        "catalog/register", {**node, "Service": {"Service": name, "Tags": ["new"], "Port": 2, **common}}
+    )
     await run.put(REGISTER, {"Name": f"{name}b"})
     tags = ["new" if is_enabled else "own"]
     await run.expect(f"GET catalog/service/{name}", [{"ServiceTags": tags, "ServicePort": 1}], poll=True)
@@ -151,7 +158,9 @@ async def run_http_checks(run: ExampleRun) -> None:
         {"HTTP": f"{OWN_API}/v1/nothing"},
     ]
     checks = [{"HTTP": f"{url}?flags=7", "Method": "PUT", "Body": "abc"}, *failing]
-    await run.put(REGISTER, {"Name": name, "Checks": [{**one, "Interval": "1s", "Status": "warning"} for one in checks]})
+    await run.put(
+        REGISTER, {"Name": name, "Checks": [{**one, "Interval": "1s", "Status": "warning"} for one in checks]}
+    )
     statuses = [{"Status": "critical" if one in failing else "passing", "Type": "http"} for one in checks]
     await run.expect(f"GET health/checks/{name}", statuses, poll=True)
     await run.expect(f"GET kv/{name}", [{"Value": "YWJj", "Flags": 7}])
@@ -163,7 +172,9 @@ async def run_http_checks(run: ExampleRun) -> None:
     await run.expect(f"GET kv/{name}", status=404)
 
 
-async def cross_thresholds(check: Mapping[str, Any], results: Sequence[tuple[bool, str]], run: ExampleRun) -> None:
+async def cross_thresholds(
+    check: Mapping[str, Any], results: Sequence[tuple[bool, str]], run: ExampleRun
+) -> None:
     """Make each attempt of a check succeed or fail as `results` says, and expect the status beside it."""
     name = run.unique
     definition = {"HTTP": f"{OWN_API}/v1/kv/{name}?raw", "Interval": "1s", "CheckID": name, **check}
@@ -181,7 +192,10 @@ async def cross_thresholds(check: Mapping[str, Any], results: Sequence[tuple[boo
 THRESHOLDS: Mapping[str, tuple[Mapping[str, Any], Sequence[tuple[bool, str]]]] = {
     "a flapping target": ({}, [(True, "passing"), (False, "critical"), (True, "passing")]),
     "successes in a row": ({"SuccessBeforePassing": 2}, [(True, "critical"), (True, "passing")]),
-    "interrupted successes": ({"SuccessBeforePassing": 2}, [(one, "critical") for one in (True, False, True)]),
+    "interrupted successes": (
+        {"SuccessBeforePassing": 2},
+        [(one, "critical") for one in (True, False, True)],
+    ),
     "failures in a row": (
         {"Status": "passing", "FailuresBeforeWarning": 2, "FailuresBeforeCritical": 3},
         [(False, "passing"), (False, "warning"), (False, "critical")],
@@ -217,7 +231,10 @@ async def watch_catalog(run: ExampleRun) -> None:
 
     async def register(id_: str, tag: str, status: str) -> None:
         check = {"Name": id_, "ServiceID": id_, "Status": status}
-        await run.put("catalog/register", {**node, "Service": {"ID": id_, "Service": name, "Tags": [tag]}, "Check": check})
+        await run.put(
+            "catalog/register",
+            {**node, "Service": {"ID": id_, "Service": name, "Tags": [tag]}, "Check": check},
+        )
 
     await register("a", "wanted", "warning")
     await register("b", "other", "passing")

@@ -9,7 +9,15 @@ from typing import Any
 from splitbrain.checkers.agent.views import COMPARISONS, VIAS
 from splitbrain.harness.generator import Operation
 
-CHANGES = {"register": 14, "deregister": 3, "add-check": 5, "remove-check": 3, "update": 9, "maintain": 4, "tamper": 1}
+CHANGES = {
+    "register": 14,
+    "deregister": 3,
+    "add-check": 5,
+    "remove-check": 3,
+    "update": 9,
+    "maintain": 4,
+    "tamper": 1,
+}
 LOCAL_READS = {"read-agent": 25, "view": 30}
 READS = LOCAL_READS | {"read-catalog": 25}
 
@@ -40,9 +48,13 @@ def draw_operation(random: Random, weights: Mapping[str, float]) -> Operation:
     kind = "tcp" if suffix and random.random() < 0.2 else "ttl"
     match f:
         case "register":
-            service = {name: random.choice(one) if random.random() < 0.5 else one[0] for name, one in FIELDS.items()}
+            service = {
+                name: random.choice(one) if random.random() < 0.5 else one[0] for name, one in FIELDS.items()
+            }
             checks = {f"{kind}:{service_id}": _draw_check(random, kind)} if random.random() < 0.5 else {}
-            return Operation(f, {"service": service, "checks": checks, "replace": random.random() < 0.4}, service_id)
+            return Operation(
+                f, {"service": service, "checks": checks, "replace": random.random() < 0.4}, service_id
+            )
         case "deregister":
             return Operation(f, None, service_id)
         case "add-check":
@@ -50,9 +62,13 @@ def draw_operation(random: Random, weights: Mapping[str, float]) -> Operation:
         case "remove-check":
             return Operation(f, None, kind + suffix)
         case "update":
-            return Operation(f, {"status": random.choice(STATUSES), "output": _draw_text(random)}, f"ttl{suffix}")
+            return Operation(
+                f, {"status": random.choice(STATUSES), "output": _draw_text(random)}, f"ttl{suffix}"
+            )
         case "maintain":
-            return Operation(f, random.random() < 0.4, f"_{'service' if suffix else 'node'}_maintenance{suffix}")
+            return Operation(
+                f, random.random() < 0.4, f"_{'service' if suffix else 'node'}_maintenance{suffix}"
+            )
         case "tamper":
             return Operation(f, random.choice(TAMPERINGS), service_id)
         case "view":
@@ -66,9 +82,13 @@ def list_reaping_operations(time: int) -> list[Operation]:
 
     def register(service_id: str, ttl: int) -> Operation:
         checks = {f"ttl:{service_id}": {"notes": "reaped", "status": "passing", "ttl": ttl, "reap": True}}
-        return Operation("register", {"service": service, "checks": checks, "replace": False}, service_id, time=time)
+        return Operation(
+            "register", {"service": service, "checks": checks, "replace": False}, service_id, time=time
+        )
 
-    updates = [Operation("update", {"status": one, "output": one}, "ttl:s9") for one in ("critical", "warning")]
+    updates = [
+        Operation("update", {"status": one, "output": one}, "ttl:s9") for one in ("critical", "warning")
+    ]
     return [register("s8", 3), register("s9", 3600), *updates]
 
 

@@ -1,4 +1,4 @@
-"""ACL tokens of Consul under faults: clients create and revoke tokens, and try them on every kind of endpoint.
+"""Consul's tokens under faults: clients create and revoke tokens, and try them on every kind of endpoint.
 
 A token is created each second, and most are revoked a few seconds later. The first few expire instead, after
 the shortest lifetime that Consul allows. Only client agents and secondary datacenters cache tokens, so run it
@@ -46,6 +46,7 @@ class TokensWorkload(Workload):
     name = "tokens"
     features = frozenset({"acl", "token-cache"})
     time_limit = 30.0
+    sweep_weight = 4
 
     def generator(self, test: Test) -> Source:
         @cache
@@ -62,22 +63,34 @@ class TokensWorkload(Workload):
         def generate_changes() -> Iterator[Operation]:
             random = test.make_random_generator("revocations")
             for number in count():
-                yield Operation("create", define_token(number), number, time=gen.nanoseconds(max(0, number - EXPIRING)))
+                yield Operation(
+                    "create", define_token(number), number, time=gen.nanoseconds(max(0, number - EXPIRING))
+                )
                 if (old := number - REVOCATION_SECONDS) >= EXPIRING and random.random() < 0.7:
                     kinds = ("token", "policy", "role") if define_token(old)["role"] else ("token", "policy")
                     yield Operation("revoke", [random.choice(("PUT", "DELETE")), random.choice(kinds)], old)
 
         def draw_use(context: Context) -> Operation:
             random, second = context.random, context.time // 10**9
-            numbers = [0, random.randint(0, second + EXPIRING), *[max(0, second + EXPIRING - random.randrange(RECENT))] * 3]
+            numbers = [
+                0,
+                random.randint(0, second + EXPIRING),
+                *[max(0, second + EXPIRING - random.randrange(RECENT))] * 3,
+            ]
             if 0 <= second - LIFETIME_SECONDS < EXPIRING:
                 numbers = [second - LIFETIME_SECONDS, second - LIFETIME_SECONDS + 1]
             number = random.choice(numbers)
             # During faults, one request that hangs would hide the results of the others.
             several = 8 if second > test.time_limit + _get_settle_seconds(test) else 1
-            table, size = random.choice([(BY_AUTHORIZER["agent"], 1)] * 4 + [(ENDPOINTS, several)] * 3 + [(BY_AUTHORIZER["quorum"], 1)])
+            table, size = random.choice(
+                [(BY_AUTHORIZER["agent"], 1)] * 4
+                + [(ENDPOINTS, several)] * 3
+                + [(BY_AUTHORIZER["quorum"], 1)]
+            )
             rights = define_token(number)["rights"]
-            requests = [name for name, one in table.items() if not (one.is_harmful and has_rights(rights, one.needed))]
+            requests = [
+                name for name, one in table.items() if not (one.is_harmful and has_rights(rights, one.needed))
+            ]
             return Operation("use", random.sample(requests, size), number)
 
         return gen.any_of(generate_changes(), gen.stagger(1 / USE_RATE, draw_use))
@@ -99,7 +112,9 @@ class TokensWorkload(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         options = test.options
-        servers = {node: options.restrict_to_datacenter_of(node).nodes[: options.servers] for node in test.nodes}
+        servers = {
+            node: options.restrict_to_datacenter_of(node).nodes[: options.servers] for node in test.nodes
+        }
         tokens = Tokens(
             settle_seconds=_get_settle_seconds(test),
             token_ttl=TOKEN_TTL_SECONDS,

@@ -41,8 +41,7 @@ class TokensClient:
             case "revoke":
                 return await self._revoke_during_query(number, *operation.value)
             case "use":
-                rows = [row for request in operation.value if (row := await self._try(number, request))]
-                return rows
+                return [row for request in operation.value if (row := await self._try(number, request))]
             case "ping":
                 await self._api.call("GET catalog/nodes?consistent")
             case _:
@@ -52,7 +51,9 @@ class TokensClient:
     async def _create(self, number: int, token: Mapping[str, Any]) -> None:
         name = {"Name": f"t{number}"}
         datacenters = ["dc1"] if token["scope"] == "policy" else []
-        await self._api.call("PUT acl/policy", {**name, "Rules": _format_rules(token["rights"]), "Datacenters": datacenters})
+        await self._api.call(
+            "PUT acl/policy", {**name, "Rules": _format_rules(token["rights"]), "Datacenters": datacenters}
+        )
         if token["role"]:
             await self._api.call("PUT acl/role", {**name, "Policies": [name]})
         fields = {
@@ -109,13 +110,15 @@ class TokensClient:
 
 
 async def _send_with_token(api: ConsulApi, number: int, request: str, body: Any = b"") -> HttpResponse:
-    """Send a request with a token, in one of the three ways. An empty header turns off the administrator's."""
+    """Send a request with a token, in one of three ways. An empty header turns off the administrator's."""
     secret = _make_id("5", number)
     if number % 3 == 0:
         return await api.send(request, body, {"X-Consul-Token": secret})
     if number % 3 == 1:
         return await api.send(request, body, {"X-Consul-Token": "", "Authorization": f"Bearer {secret}"})
-    return await api.send(f"{request}{'&' if '?' in request else '?'}token={secret}", body, {"X-Consul-Token": ""})
+    return await api.send(
+        f"{request}{'&' if '?' in request else '?'}token={secret}", body, {"X-Consul-Token": ""}
+    )
 
 
 def _make_id(digit: str, number: int) -> str:
@@ -124,8 +127,16 @@ def _make_id(digit: str, number: int) -> str:
 
 def _format_rules(rights: Mapping[str, str]) -> str:
     """Return a policy with `rights`, and with write access to names that no request uses."""
-    rules = [f'{resource} "public" {{ policy = "write" }}' for resource, prefix in PREFIXES.items() if prefix is not None]
+    rules = [
+        f'{resource} "public" {{ policy = "write" }}'
+        for resource, prefix in PREFIXES.items()
+        if prefix is not None
+    ]
     for resource, level in sorted(rights.items()):
         prefix = PREFIXES[resource]
-        rules.append(f'{resource} = "{level}"' if prefix is None else f'{resource}_prefix "{prefix}" {{ policy = "{level}" }}')
+        rules.append(
+            f'{resource} = "{level}"'
+            if prefix is None
+            else f'{resource}_prefix "{prefix}" {{ policy = "{level}" }}'
+        )
     return "\n".join(rules)

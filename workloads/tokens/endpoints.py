@@ -47,11 +47,15 @@ _AGENT = {
     "GET agent/health/service/name/guarded": Endpoint("service:read"),
     "PUT agent/service/register": Endpoint("service:write", body={"Name": "guarded-2"}),
     # Every token may write the service `public`, but not use it to replace what belongs to another.
-    "PUT agent/service/register?replacing": Endpoint("service:write", body={"Name": "public", "ID": "guarded"}, is_harmful=True),
+    "PUT agent/service/register?replacing": Endpoint(
+        "service:write", body={"Name": "public", "ID": "guarded"}, is_harmful=True
+    ),
     "PUT agent/service/deregister/guarded": Endpoint("service:write", is_harmful=True),
     "PUT agent/service/maintenance/guarded?enable=false": Endpoint("service:write"),
     "PUT agent/check/register": Endpoint("node:write", body={"Name": "new", "TTL": "1h"}, is_harmful=True),
-    "PUT agent/check/register?service": Endpoint("service:write", body={"Name": "new", "TTL": "1h", "ServiceID": "guarded"}, is_harmful=True),
+    "PUT agent/check/register?service": Endpoint(
+        "service:write", body={"Name": "new", "TTL": "1h", "ServiceID": "guarded"}, is_harmful=True
+    ),
     "PUT agent/check/deregister/own": Endpoint("node:write", is_harmful=True),
     "PUT agent/check/deregister/service:guarded": Endpoint("service:write", is_harmful=True),
     "PUT agent/check/pass/service:guarded": Endpoint("service:write"),
@@ -74,7 +78,9 @@ _SERVER = {
     "GET catalog/nodes": Endpoint("node:read", _SHOWN, created_by=_REGISTER),
     "GET catalog/services": Endpoint("service:read", _SHOWN, created_by=_REGISTER),
     **{
-        f"GET {path}": Endpoint("node:read service:read", '^200 .*"Service(Name)?":"guarded"', created_by=_REGISTER)
+        f"GET {path}": Endpoint(
+            "node:read service:read", '^200 .*"Service(Name)?":"guarded"', created_by=_REGISTER
+        )
         for path in (
             *("catalog/service/guarded", "catalog/node/guarded", "catalog/node-services/guarded"),
             *("health/service/guarded", "health/checks/guarded", "health/node/guarded", "health/state/any"),
@@ -83,7 +89,9 @@ _SERVER = {
     _SESSION: Endpoint("session:write", body={"Name": "guarded", "Node": "guarded", "NodeChecks": []}),
     "GET session/list": Endpoint("session:read", _SHOWN, created_by=_SESSION),
     "GET session/node/guarded": Endpoint("session:read", _SHOWN, created_by=_SESSION),
-    "POST query": Endpoint("query:write", "^200|aliases", {"Name": "guarded", "Service": {"Service": "consul"}}),
+    "POST query": Endpoint(
+        "query:write", "^200|aliases", {"Name": "guarded", "Service": {"Service": "consul"}}
+    ),
     "GET query": Endpoint("query:read", _SHOWN, created_by="POST query"),
     "PUT event/fire/guarded": Endpoint("event:write"),
     "PUT coordinate/update": Endpoint("node:write", body=_PLACE),
@@ -91,14 +99,22 @@ _SERVER = {
     "GET coordinate/node/guarded": Endpoint("node:read", "^200|^404"),
     **{
         f"GET operator/{path}": Endpoint("operator:read")
-        for path in ("raft/configuration", "autopilot/configuration", "autopilot/health", "autopilot/state", "usage")
+        for path in (
+            "raft/configuration",
+            "autopilot/configuration",
+            "autopilot/health",
+            "autopilot/state",
+            "usage",
+        )
     },
     "PUT operator/autopilot/configuration?cas=999999999": Endpoint("operator:write", body={}),
     "DELETE operator/raft/peer?id=none": Endpoint("operator:write", "not found in the Raft"),
     "POST operator/raft/transfer-leader": Endpoint("operator:write", is_harmful=True),
     "GET operator/keyring?local-only=true": Endpoint("keyring:read", "^200|(?i:keyring is empty|encryption)"),
     **{
-        f"{method} operator/keyring": Endpoint("keyring:write", "^200|nodes reported", {"Key": "A" * 22 + "=="}, is_harmful=True)
+        f"{method} operator/keyring": Endpoint(
+            "keyring:write", "^200|nodes reported", {"Key": "A" * 22 + "=="}, is_harmful=True
+        )
         for method in ("POST", "PUT", "DELETE")
     },
     "GET snapshot": Endpoint("acl:write"),
@@ -106,12 +122,23 @@ _SERVER = {
     "PUT snapshot": Endpoint("acl:write", "^500 .*snapshot", b"no archive", is_harmful=True),
 }
 _PRIMARY = {
-    **{f"GET acl/{path}": Endpoint("acl:read") for path in ("policies", "roles", "policy/name/global-management")},
+    **{
+        f"GET acl/{path}": Endpoint("acl:read")
+        for path in ("policies", "roles", "policy/name/global-management")
+    },
     "GET acl/tokens": Endpoint("acl:write", '"SecretID":"5b117b2a'),
-    **{f"PUT acl/{kind}": Endpoint("acl:write", body={"Name": "new"}, is_harmful=True) for kind in ("policy", "role")},
+    **{
+        f"PUT acl/{kind}": Endpoint("acl:write", body={"Name": "new"}, is_harmful=True)
+        for kind in ("policy", "role")
+    },
     "PUT acl/token": Endpoint("acl:write", body={}, is_harmful=True),
 }
 _QUORUM = {"GET kv/guarded?consistent": Endpoint("key:read", "^200|^404")}
 
-BY_AUTHORIZER: Mapping[str, Mapping[str, Endpoint]] = {"agent": _AGENT, "server": _SERVER, "primary": _PRIMARY, "quorum": _QUORUM}
+BY_AUTHORIZER: Mapping[str, Mapping[str, Endpoint]] = {
+    "agent": _AGENT,
+    "server": _SERVER,
+    "primary": _PRIMARY,
+    "quorum": _QUORUM,
+}
 ENDPOINTS = _AGENT | _SERVER | _PRIMARY | _QUORUM
