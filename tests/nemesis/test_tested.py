@@ -14,6 +14,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
+from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.network import Network
 from tests.support.fault_histories import ALONE, CUT, HEAL, judge
@@ -65,6 +66,22 @@ def test_a_fault_that_does_nothing_fails_the_run(monkeypatch, method, nemesis, c
     played = run(nemesis)
     assert played.results.outcome == "injection failed" and complaint in played.results.summary
     assert simulate(played.scenario).results.summary == played.results.summary
+
+
+@pytest.mark.parametrize(
+    ("field", "complaint"), [("_base_ns", "moved the monotonic clock"), ("wall_offset_ns", "recorded skew")]
+)
+def test_a_clock_jump_that_differs_from_its_record_fails_the_run(monkeypatch, field, complaint):
+    set_skew = Clock.set_skew
+
+    def add_jump_to_field(clock, skew):
+        jump_ns = max(0, skew.compute_offset_ns(0) - clock.wall_offset_ns)
+        set_skew(clock, skew)
+        setattr(clock, field, getattr(clock, field) + jump_ns)
+
+    monkeypatch.setattr(Clock, "set_skew", add_jump_to_field)
+    results = run("clock").results
+    assert results.outcome == "injection failed" and complaint in results.summary
 
 
 def test_real_probes_find_a_cut_that_misses_one_direction(monkeypatch, tmp_path):

@@ -130,6 +130,9 @@ def test_sweep_and_shrink_run_what_test_runs(name, tmp_path, monkeypatch) -> Non
     swept = captured(main, ["sweep", f"--seeds={SEED}", "--jobs=1", *words])
     assert captured(main, ["shrink", str(SEED), *words]) == swept
     drawn = [f"--setting={setting}={swept.extra[setting]}" for setting in swept.drawn]
+    drawn += [f"--{field}={getattr(swept, field)}" for field in ("datacenters", "servers", "reads")]
+    drawn += [f"--nodes={len(swept.nodes) // swept.datacenters}"]
+    drawn += [f"--wan-latency={swept.wan_latency}"] if swept.wan_latency else []
     assert spec_of(swept) == spec_from(["--world=sim", f"--seed={SEED}", *drawn, *words])
 
 

@@ -363,7 +363,7 @@ def test_without_a_workload_it_sweeps_those_that_are_promised(
         "splitbrain.harness.simulation.sweep.sweep", lambda plan, *_, **__: plans.append(plan)
     )
     main(["sweep", "--seeds=0:1000"])
-    assert [set(plan.workloads) for plan in plans] == [set(PROMISED)]
+    assert [set(plan.workloads) for plan in plans] == [{*PROMISED, "cross-dc", "failover", "coordinates"}]
     assert "does not promise them here: queue, " in capsys.readouterr().out
 
 
