@@ -118,6 +118,8 @@ class AnomalyChecker(ABC):
     name: str
     timed_kinds: ClassVar[tuple[str, ...]] = ()
     """The kinds of evidence that a crashed node or a saturated machine can explain."""
+    expected_counts: ClassVar[tuple[str, ...]] = ()
+    """What a run of the usual length checks. The verdict reports those that a run did not reach."""
 
     @abstractmethod
     def find_anomalies(
@@ -139,8 +141,11 @@ class AnomalyChecker(ABC):
             valid, summary = "invalid", evidence[0].summary
         elif not counts:
             valid, summary = "unknown", "There is nothing to check: no response could be judged."
-        details = {
+        details: dict[str, Any] = {
             "checked": dict(counts),
             **build_lateness_excuse_details(evidence, self.timed_kinds, NEEDS_QUORUM),
         }
+        if valid == "valid" and (missed := [what for what in self.expected_counts if what not in counts]):
+            details["untested"] = f"No {' or '.join(missed)} could be checked."
+            summary += f" {details['untested']}"
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)

@@ -84,6 +84,7 @@ class Examples(AnomalyChecker):
     settle_seconds: float
 
     name = "examples"
+    expected_counts = ("examples of watches",)
     timed_kinds = ("failed-example",)
 
     def find_anomalies(

@@ -93,6 +93,7 @@ class Registrations(AnomalyChecker):
     """How long after a fault every agent has synced with the catalog."""
 
     name = "registrations"
+    expected_counts = ("reads of the catalog",)
     timed_kinds = ("stale-catalog", "wrong-status")
 
     def find_anomalies(

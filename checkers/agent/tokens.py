@@ -76,6 +76,7 @@ class Tokens(AnomalyChecker):
     wan_round_trip: float = 0.0
 
     name = "tokens"
+    expected_counts = ("decisions for late revocation", "decisions for expired token")
     timed_kinds = ("late-revocation", "wrongful-denial", "ignored-down-policy")
 
     def find_anomalies(

@@ -15,11 +15,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+import msgspec
+
+from splitbrain.checkers._common.time_bounds import is_connection_error
 from splitbrain.checkers.agent.examples import Examples, compute_watch_deadline
 from splitbrain.checkers.agent.registrations import SYNC_INTERVAL, Registrations
 from splitbrain.checkers.agent.views import Views
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator import Context, Operation, Source
+from splitbrain.harness.generator import Context, Generator, Operation, Source, Step
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.consul_fixtures import has_only_passing
 from splitbrain.harness.test import Checker, Client, Test, Workload
@@ -43,56 +47,14 @@ class AgentWorkload(Workload):
     name = "agent"
     features = frozenset({"dns", "discovery"})
     time_limit = 16.0
+    needs_all_nodes = True
     sweep_weight = 7
 
     def generator(self, test: Test) -> Source:
-        random, nodes = test.make_random_generator("agent"), test.nodes[: test.concurrency]
-        quiet = random.choice(nodes) if len(nodes) > 1 else None
-        waiting = get_discovery_bound_seconds(test) + MARGIN_SECONDS
-        settled = test.time_limit + waiting
-
-        def on_nodes(source: Source, *, is_quiet: bool = False) -> Source:
-            return gen.on_threads(
-                lambda thread: (
-                    isinstance(thread, int) and (test.get_node_of_thread(thread) == quiet) == is_quiet
-                ),
-                source,
-            )
-
-        def draw(rate: float, weights: Mapping[str, float]) -> Source:
-            def draw_operation(context: Context) -> Operation:
-                return operations.draw_operation(context.random, weights)
-
-            return gen.stagger(1 / rate, draw_operation)
-
-        def schedule_examples(needs: str, begin: float, seconds: float) -> Source:
-            names = [name for name, example in EXAMPLES.items() if example.needs == needs]
-            random.shuffle(names)
-            times = (gen.nanoseconds(begin + seconds * number / len(names)) for number in range(len(names)))
-            return on_nodes(
-                [
-                    Operation("example", f"x{time // 10**6}", name, time=time)
-                    for name, time in zip(names, times, strict=True)
-                ]
-            )
-
-        stages = gen.concat(
-            gen.time_limit(test.time_limit, draw(BUSY_RATE, operations.CHANGES | operations.LOCAL_READS)),
-            gen.time_limit(waiting, draw(IDLE_RATE, operations.READS)),
-            gen.time_limit(BUSY_SECONDS, on_nodes(draw(BUSY_RATE, operations.CHANGES | operations.READS))),
-            draw(IDLE_RATE, operations.READS),
-        )
-        recovered = gen.nanoseconds(test.time_limit + MARGIN_SECONDS)
-        tamperings = [Operation("tamper", how, "s0", time=recovered) for how in ("add-service", "add-check")]
-        reaper = random.choice([thread for thread, node in enumerate(nodes) if node != quiet])
-        return gen.any_of(
-            stages,
-            on_nodes(tamperings, is_quiet=quiet is not None),
-            gen.on_threads(lambda thread: thread == reaper, operations.list_reaping_operations(recovered)),
-            schedule_examples("nothing", 0, test.time_limit),
-            schedule_examples("nothing", settled, BUSY_SECONDS),
-            schedule_examples("settled", settled + BUSY_SECONDS, BUSY_SECONDS),
-            schedule_examples("watches", compute_watch_deadline(settled), MARGIN_SECONDS / 2),
+        changes = _draw_operations(BUSY_RATE, operations.CHANGES | operations.LOCAL_READS)
+        main = gen.any_of(changes, _schedule_examples(test, "nothing", 0, test.time_limit))
+        return gen.concat(
+            gen.time_limit(test.time_limit, main), _Stages(test, _build_stages(test, test.time_limit))
         )
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
@@ -123,3 +85,62 @@ class AgentWorkload(Workload):
             Examples(settle),
             *build_common_checkers(test),
         )
+
+
+class _Stages(msgspec.Struct, frozen=True):
+    """The generator of the stages. It starts over while a node is down, because a run may heal it late."""
+
+    test: Test
+    rest: Generator
+
+    def op(self, context: Context) -> Step:
+        step = self.rest.op(context)
+        return (step[0], _Stages(self.test, step[1])) if isinstance(step, tuple) else step
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if is_connection_error(event.error):
+            return _Stages(self.test, _build_stages(self.test, event.time / 1e9))
+        return _Stages(self.test, self.rest.update(context, event))
+
+
+def _build_stages(test: Test, healed: float) -> Generator:
+    """Return the stages that follow a heal at the time `healed`, in seconds."""
+    threads = list(range(min(test.concurrency, len(test.nodes))))
+    test.make_random_generator("quiet node").shuffle(threads)
+    quiet = test.nodes[threads[0]] if len(threads) > 1 else None
+    waiting = get_discovery_bound_seconds(test) + MARGIN_SECONDS
+    settled, recovered_ns = healed + waiting, gen.nanoseconds(healed + MARGIN_SECONDS)
+
+    def is_busy(thread: object) -> bool:
+        return isinstance(thread, int) and test.get_node_of_thread(thread) != quiet
+
+    reads = _draw_operations(IDLE_RATE, operations.READS)
+    changes = gen.on_threads(is_busy, _draw_operations(BUSY_RATE, operations.CHANGES | operations.READS))
+    tamperings = [Operation("tamper", how, "s0", time=recovered_ns) for how in ("add-service", "add-check")]
+    examples = gen.any_of(
+        _schedule_examples(test, "nothing", settled, BUSY_SECONDS),
+        _schedule_examples(test, "settled", settled + BUSY_SECONDS, BUSY_SECONDS),
+        _schedule_examples(test, "watches", compute_watch_deadline(settled), MARGIN_SECONDS / 2),
+    )
+    return gen.any_of(
+        gen.concat(gen.time_limit(waiting, reads), gen.time_limit(BUSY_SECONDS, changes), reads),
+        gen.on_threads(lambda thread: thread == threads[0], tamperings),
+        gen.on_threads(
+            lambda thread: thread == threads[-1], operations.list_reaping_operations(recovered_ns)
+        ),
+        gen.on_threads(is_busy, examples),
+    )
+
+
+def _draw_operations(rate: float, weights: Mapping[str, float]) -> Generator:
+    return gen.stagger(1 / rate, lambda context: operations.draw_operation(context.random, weights))
+
+
+def _schedule_examples(test: Test, needs: str, begin: float, seconds: float) -> Source:
+    """Return all examples with one need, spread over `seconds` in a random order."""
+    names = [name for name, example in EXAMPLES.items() if example.needs == needs]
+    test.make_random_generator(f"examples {begin}").shuffle(names)
+    times = {
+        name: gen.nanoseconds(begin + seconds * number / len(names)) for number, name in enumerate(names)
+    }
+    return [Operation("example", f"x{time // 10**6}", name, time=time) for name, time in times.items()]

@@ -46,6 +46,7 @@ class TokensWorkload(Workload):
     name = "tokens"
     features = frozenset({"acl", "token-cache"})
     time_limit = 30.0
+    needs_all_nodes = True
     sweep_weight = 4
 
     def generator(self, test: Test) -> Source:
