@@ -1,9 +1,8 @@
 """Invariant checks for complete agents of all datacenters that run in one simulator process.
 
 A simulator creates one `ClusterInvariantChecker` per cluster (see `impl.program` for the convention), reports
-every agent that starts or stops, and calls `check_invariants_after_step` after every step. It checks cores
-and state machines, not the I/O layer: `raft.invariants`, `gossip.invariants`, and that equal logs produce
-equal states.
+every agent that starts or stops, and calls `check_invariants_after_step` after every step. It checks
+`raft.invariants`, `gossip.invariants`, the I/O layer (`shell`), and that equal logs produce equal states.
 """
 
 from __future__ import annotations
@@ -23,6 +22,7 @@ from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.simulation.effects import WriteObserver, WriteTrackerLike
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
+from splitbrain.impl.simulation.shell.invariants import ShellInvariants, is_left_to_other_checks
 from splitbrain.impl.simulation.steps import StepRecorder
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage.format import find_record_kinds
@@ -45,7 +45,7 @@ class InvariantViolated(Exception):
 
 
 class ClusterInvariantChecker(metaclass=KeepsOldNames):
-    """A checker of the Raft and gossip invariants across all agents of one simulated cluster.
+    """A checker of the Raft, gossip and shell invariants across all agents of one simulated cluster.
 
     The simulator calls `check_invariants_after_step` after each step, which raises InvariantViolated if an
     invariant is broken.
@@ -55,6 +55,7 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
         self._raft: defaultdict[str, RaftInvariants] = defaultdict(RaftInvariants)
         """The Raft checker of each datacenter."""
         self._gossip = GossipInvariants()
+        self._shell = ShellInvariants()
         self._programs: dict[str, AgentRunnerLike] = {}
         self._nodes: dict[str, str] = {}
         """Maps Raft server ids to node names."""
@@ -88,9 +89,14 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
         If a server has lost the file with its id, the checkers treat it as a new server and ignore its
         earlier votes.
         """
+        # An agent with a configured id may be a clone, whose promises are not those of the original.
+        checks_shell = not (program.config.node_id or is_left_to_other_checks(program.make))
         self._instrument_cores(node, program)
         if self._effects is not None:
             program.make = self._effects.wrap_agent(program.make, node)
+        if checks_shell:
+            raft = self._raft[program.config.datacenter]
+            program.make = self._shell.wrap_agent(program.make, node, lambda: raft.committed_index)
 
     def _instrument_cores(self, node: str, program: AgentRunnerLike) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
@@ -120,6 +126,7 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
 
     def on_process_exit(self, node: str) -> None:
         """Record that the node's agent has stopped."""
+        self._shell.record_stop(node)
         if self._steps is not None:
             self._steps.record_stop(node)
         program = self._programs.pop(node, None)
@@ -135,6 +142,9 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
         for raft in self._raft.values():
             if violation is None:
                 violation = raft.violation
+        if violation is None:
+            self._shell.check_obligations(node)
+            violation = self._shell.violation
         if violation is not None:
             text = str(violation)
             for name, program in self._programs.items():

@@ -1,0 +1,77 @@
+"""Observes the calls of one object's methods, without adding a suspension point.
+
+An observer is a generator function with the method's parameters. It runs up to its only `yield` before the
+call. The `yield` then returns the method's result, or raises its exception. The caller gets that result or
+exception whatever the observer does, so an observer cannot change a run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Any
+
+Observation = Generator[None, Any, None]
+
+
+def get_method(target: object, name: str) -> Callable[..., Any]:
+    """Return the method `name` of `target`. It follows a later change of class, as known bugs make them."""
+    own: Callable[..., Any] | None = vars(target).get(name)
+    return own or (lambda *arguments, **named: getattr(type(target), name)(target, *arguments, **named))
+
+
+def observe_before(target: object, name: str, observer: Callable[..., object]) -> None:
+    """Call the plain function `observer` with the arguments of each call of a method, before the method."""
+    method = get_method(target, name)
+
+    def call(*arguments: Any, **named: Any) -> Any:
+        observer(*arguments, **named)
+        return method(*arguments, **named)
+
+    setattr(target, name, call)
+
+
+def observe(target: object, name: str, observer: Callable[..., Observation]) -> None:
+    """Run `observer` around each call of a method."""
+    method = get_method(target, name)
+
+    def call(*arguments: Any, **named: Any) -> Any:
+        observation = observer(*arguments, **named)
+        next(observation)
+        try:
+            result = method(*arguments, **named)
+        except Exception as error:
+            _finish(observation.throw, error)
+            raise
+        _finish(observation.send, result)
+        return result
+
+    setattr(target, name, call)
+
+
+def observe_async(target: object, name: str, observer: Callable[..., Observation]) -> None:
+    """Run `observer` around each call of a coroutine method."""
+    setattr(target, name, wrap_async(get_method(target, name), observer))
+
+
+def wrap_async(function: Callable[..., Any], observer: Callable[..., Observation]) -> Callable[..., Any]:
+    """Return a coroutine function that runs `observer` around `function`."""
+
+    async def call(*arguments: Any, **named: Any) -> Any:
+        observation = observer(*arguments, **named)
+        next(observation)
+        try:
+            result = await function(*arguments, **named)
+        except BaseException as error:
+            _finish(observation.throw, error)
+            raise
+        _finish(observation.send, result)
+        return result
+
+    return call
+
+
+def _finish(resume: Callable[[Any], None], outcome: object) -> None:
+    try:
+        resume(outcome)
+    except StopIteration:
+        return
