@@ -8,9 +8,15 @@
     clone       a server loses its disk and uses another server's identity until it is replaced. This needs a
                 run without other faults: if the original could be dead, a clone would look like a move
 
+These are made only if they are named, or by `swarm`:
+
+    replace-minority   the largest minority of the servers loses its disks at once
+    restart-minority   such a minority is stopped gracefully at once, and stays away for some seconds
+    leave              the leader is stopped gracefully, and is given leadership back while it leaves
+
 While the last replaced server is not yet a full member, a replacement becomes a restart, because no system
-has to survive the loss of two disks at once. The adapter implements the changes
-(`harness.systems.Reconfigurable`, and `Renamable` for the last three).
+has to survive a second loss of disks by then. The adapter implements the changes
+(`harness.systems.Reconfigurable`, and `Renamable` from `rename` on).
 """
 
 from __future__ import annotations
@@ -30,9 +36,18 @@ from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
-OF_SERVERS = frozenset({"hand-over", "move", "clone"})
+ONLY_BY_NAME = {"replace-minority": "minority", "restart-minority": "minority", "leave": "leader"}
+"""The target of each change that is made only on request."""
+OF_SERVERS = frozenset({"hand-over", "move", "clone", "leave"})
+OF_SEVERAL = frozenset({"restart", "replace-minority", "restart-minority"})
 OF_TWO = frozenset({"move", "clone"})
-LOSES_A_DISK = frozenset({"replace", "clone"})
+LOSES_A_DISK = frozenset({"replace", "clone", "replace-minority"})
+
+ABSENCE_SECONDS = 4.0
+"""How long a stopped minority stays away. The others have noticed by then."""
+SETTLE_SECONDS = 1.5
+"""How long a cluster must have been complete to lose several disks: its last change may be uncommitted."""
+_HAND_BACK_TRIES, _HAND_BACK_SECONDS = 5, 0.03
 
 
 class MembershipNemesis:
@@ -82,7 +97,7 @@ class MembershipNemesis:
         if (
             change in LOSES_A_DISK
             and nodes
-            and (why := await self._explain_unsafe_disk_loss(environment, nodes[0]))
+            and (why := await self._explain_unsafe_disk_loss(environment, nodes))
         ):
             done, note = "restart", {"note": f"{why}: it was only restarted"}
         if not await self._apply_membership_change(environment, system, done, nodes):
@@ -92,10 +107,10 @@ class MembershipNemesis:
     def _choose_nodes(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
         """Choose the nodes that a membership change applies to, preferably from `nodes`.
 
-        A restart applies to all of `nodes`. A move or a clone applies to two nodes, and any other change to
-        one.
+        A change in `OF_SEVERAL` applies to all of `nodes`. A move or a clone applies to two nodes, and any
+        other change to one.
         """
-        if change == "restart":
+        if change in OF_SEVERAL:
             return nodes
         cluster = environment.cluster
         if change not in OF_SERVERS:
@@ -131,10 +146,20 @@ class MembershipNemesis:
                     )
                 except (Refused, Indeterminate, OSError):  # there may be no leader
                     return False
-            case "replace", [node]:
-                await cluster.kill(node)
-                self._lost.append(node)
-                await self._replace_node(environment, node)
+            case "replace" | "replace-minority", _:
+                for node in nodes:
+                    await cluster.kill(node)
+                    self._lost.append(node)
+                for node in nodes:
+                    await self._replace_node(environment, node)
+            case "restart-minority", [_, *_]:
+                await asyncio.gather(*(self._stop_node(environment, node) for node in nodes))
+                await asyncio.sleep(ABSENCE_SECONDS)
+                for node in nodes:
+                    await self._start_node(environment, node)
+            case "leave", [node]:
+                await asyncio.gather(self._stop_node(environment, node), self._hand_back(environment, node))
+                await self._start_node(environment, node)
             case "rename", [node]:
                 await self._stop_node(environment, node)
                 system.assign_generated_name(node)
@@ -158,6 +183,15 @@ class MembershipNemesis:
                     await self._start_node(environment, node)
         return True
 
+    async def _hand_back(self, environment: Environment, node: str) -> None:
+        """Try to make the leaving `node` the leader again, so that it has to commit its own removal."""
+        for _ in range(_HAND_BACK_TRIES):
+            await asyncio.sleep(_HAND_BACK_SECONDS)
+            if not environment.cluster.is_process_running(node):
+                return
+            if await self._apply_membership_change(environment, environment.system, "hand-over", [node]):
+                return
+
     async def _stop_node(self, environment: Environment, node: str) -> None:
         self._stopped.append(node)
         await environment.cluster.resume(node)  # a paused process does not handle the signal to stop
@@ -176,17 +210,20 @@ class MembershipNemesis:
         await environment.start(node)
         self._lost.remove(node)
 
-    async def _explain_unsafe_disk_loss(self, environment: Environment, node: str) -> str:
-        """Return why the cluster could not survive the loss of this node's disk, or "" if it could."""
-        home, system = environment.options.restrict_to_datacenter_of(node), environment.system
+    async def _explain_unsafe_disk_loss(self, environment: Environment, nodes: Sequence[str]) -> str:
+        """Return why the cluster could not survive the loss of these nodes' disks, or "" if it could."""
+        home, system = environment.options.restrict_to_datacenter_of(nodes[0]), environment.system
         servers = home.nodes[: home.servers]
-        if node not in servers:
+        if nodes[0] not in servers:
             return ""
-        if len(servers) < 3:
+        if len(servers) <= 2 * len(nodes):
             return "too few servers to lose a disk"
         assert isinstance(system, Reconfigurable)
         try:
             whole = await system.are_all_servers_members(environment.cluster, home)
+            if whole and len(nodes) > 1:
+                await asyncio.sleep(SETTLE_SECONDS)
+                whole = await system.are_all_servers_members(environment.cluster, home)
         except (Refused, Indeterminate, OSError):
             whole = False
         return "" if whole else "not every server is a full member"
@@ -208,6 +245,7 @@ def build_membership_package(
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"], ["one", "hand-over"]]
     if "identity" in capabilities:
         specifications += [["one", "rename"], ["one", "move"]]
+        specifications += [[target, one] for one, target in ONLY_BY_NAME.items() if one in timing.targets]
         if timing.alone:
             specifications.append(["leader", "clone"])
     if nodes < 3:

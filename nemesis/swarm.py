@@ -4,6 +4,9 @@ Some bugs show only while one kind of fault is absent (Groce et al., "Swarm Test
 draws the kinds, their frequency and length, and whether the cluster has to recover with some nodes missing.
 One seed in eight also has broken disks, which no system promises to survive, so only safety is checked.
 A workload that waits for slow effects gets none: its time bounds would not hold, and nothing would be tested.
+
+In the simulator, faults also come at every stage: while the cluster forms (`startup`), while a node recovers
+from the last fault (`sequences`), and while several servers are away or being replaced (`membership`).
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from random import Random
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
+from splitbrain.nemesis import maintenance, membership, sequences, startup
 from splitbrain.nemesis.catalogue import list_nemesis_factories
 from splitbrain.nemesis.composition import build_seeded_package, compose, describe_missing_capabilities
 from splitbrain.nemesis.disk import build_broken_disk_package
@@ -29,6 +33,12 @@ LATER = ("membership", "maintenance", "syscall")
 """The kinds that have random streams of their own, so that they do not change a seed's other draws."""
 CORE = 1 / 3
 """The share of the seeds without broken disks in which a majority has to recover alone."""
+STARTUP = 1 / 3
+"""The share of simulated seeds with faults while the cluster forms."""
+SEQUENCE = 1 / 4
+"""The probability that the simulated faults of a kind follow each other closely."""
+HARSH_CHANGES = 1 / 2
+"""The probability that simulated membership changes are those of `membership.ONLY_BY_NAME`."""
 
 
 def build_swarm_package(
@@ -66,10 +76,15 @@ def build_swarm_package(
     if beyond:
         factories["disk"] = build_broken_disk_package
         drawn.append("disk")
+    if core:  # a majority of the nodes must be a quorum
+        capabilities -= maintenance.SHRINKING
+    has_stages = capabilities >= startup.CAPABILITIES and not timing.long_fault_seconds and not moment
     packages: list[Package] = []
     for name, factory in factories.items():
         stream = Random(f"{seed}/swarm/{name}/period") if name == "syscall" else random
         own = replace(timing, period=stream.choice(PERIODS))
+        if has_stages and not timing.short_reigns:
+            own = replace(own, targets=_draw_targets(name, nodes, capabilities, seed))
         package = build_seeded_package(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
             packages.append(package)
@@ -83,7 +98,21 @@ def build_swarm_package(
     made = compose(packages, name="swarm", skipped=skipped, moment=moment)
     # The user named no kind, so it is enough if any of them takes effect.
     asked = (frozenset[str]().union(*made.asked),)
+    early = Random(f"{seed}/swarm/startup")
+    if has_stages and timing.nodes and early.random() < STARTUP:
+        schedule = startup.draw_startup_schedule(timing.nodes, early)
+        made = replace(made, startup=startup.build_startup_package(schedule))
     return replace(made, core=Operation("start-kill", "minority") if core else None, asked=asked)
+
+
+def _draw_targets(name: str, nodes: int, capabilities: frozenset[str], seed: int) -> tuple[str, ...]:
+    """Return targets that the nemesis `name` uses only on request, or () for its usual ones."""
+    random = Random(f"{seed}/swarm/{name}/targets")
+    if name in ("kill", "power", "pause", "partition") and random.random() < SEQUENCE:
+        return (random.choice((sequences.RELAPSE, *sequences.SEQUENCES)),)
+    if name == "membership" and "identity" in capabilities and nodes >= 3 and random.random() < HARSH_CHANGES:
+        return tuple(membership.ONLY_BY_NAME)
+    return ()
 
 
 # The name in earlier releases.

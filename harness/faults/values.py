@@ -81,7 +81,17 @@ class _DiskFaultValue(_NodeFaultValue):
 
 
 class _MembershipChangeValue(_NodeFaultValue):
-    change: Literal["replace", "restart", "hand-over", "rename", "move", "clone"]
+    change: Literal[
+        "replace",
+        "restart",
+        "hand-over",
+        "rename",
+        "move",
+        "clone",
+        "replace-minority",
+        "restart-minority",
+        "leave",
+    ]
 
 
 class _MaintenanceValue(_NodeFaultValue):

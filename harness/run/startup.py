@@ -15,7 +15,7 @@ from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described import round_trip
 from splitbrain.harness.systems.described.system import DescribedSystem
-from splitbrain.harness.test import Test
+from splitbrain.harness.test import Environment, Package, Test
 from splitbrain.harness.worlds import (
     Cluster,
     ClusterOfContainers,
@@ -26,6 +26,8 @@ from splitbrain.harness.worlds import (
 
 READY_TIMEOUT = 60.0
 """Seconds within which the system must serve."""
+AFTERMATH_SECONDS = 3.0
+"""The rest after faults during start-up. Checkers do not know of them, so late messages must have arrived."""
 
 
 async def start_system(test: Test, cluster: Cluster) -> None:
@@ -41,6 +43,8 @@ async def start_system(test: Test, cluster: Cluster) -> None:
         enable_assertions(cluster)
     if not isinstance(cluster, ClusterOfExistingNodes):
         await _install_and_start_cluster(system, cluster, options)
+        if test.nemesis.startup is not None:
+            await _inject_startup_faults(test, test.nemesis.startup, cluster)
     elif isinstance(cluster, ClusterOfContainers):
         await _await_client_ports(system, cluster, options)
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
@@ -48,6 +52,19 @@ async def start_system(test: Test, cluster: Cluster) -> None:
         await round_trip.verify_client(system, cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
     await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node_readiness(test, cluster, node, began))
+
+
+async def _inject_startup_faults(test: Test, faults: Package, cluster: Cluster) -> None:
+    """Perform and then heal the faults that hit while the cluster forms. Raises InjectionError."""
+    assert isinstance(faults.generator, list) and isinstance(faults.final_generator, list)
+    environment = Environment(cluster, test.system, test.options, test.make_random_generator("startup"))
+    now_ns = 0
+    for operation in (*faults.generator, *faults.final_generator):
+        if operation.time is not None and operation.time > now_ns:
+            await asyncio.sleep((operation.time - now_ns) / 1e9)
+            now_ns = operation.time
+        await faults.nemesis.invoke(environment, operation)
+    await asyncio.sleep(AFTERMATH_SECONDS)
 
 
 async def _await_client_ports(system: System, cluster: ClusterOfContainers, options: Options) -> None:

@@ -28,6 +28,7 @@ def format_timeline(scenario: Scenario, played: SimulatedRun | None = None, *, b
         lines.append(f"with the bug {scenario.bug}")
     if scenario.agent:
         lines.append(f"agent: {' '.join(scenario.agent)}")
+    lines += [f"{'start-up':>12}  {one.at:.4f} s: {_format_fault(one)}" for one in scenario.startup]
     events: list[tuple[float, str]] = []
     events += [(one.at, _format_operation(scenario, one)) for one in scenario.operations]
     events += [(one.at, _format_fault(one)) for one in scenario.faults]
@@ -149,6 +150,7 @@ def to_python_identifier(text: str) -> str:
 
 
 _TYPES = {
+    "startup": "Fault",
     "operations": "Invocation",
     "faults": "Fault",
     "departures": "PacketOrDiskFault",

@@ -49,6 +49,8 @@ def replay(
         notes.append(
             f"{len(scenario.departures)} departures are left out: only the sim world can repeat them"
         )
+    if world_name != Sim.name and scenario.startup:
+        notes.append("the faults during start-up are left out: only the sim world can repeat them")
     if world_name != Sim.name:
         notes.append("a real world has its own timing: a failure may not come every time")
     directory = store.create_run_directory(root, scenario.build_test_record(world_name).name).resolve()

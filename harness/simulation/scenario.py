@@ -32,7 +32,7 @@ from splitbrain.harness.assembly import (
 )
 from splitbrain.harness.faults import values as fault_values
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
-from splitbrain.harness.faults.timeline import parse_fault_name
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
@@ -59,10 +59,12 @@ from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import IoFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
+from splitbrain.nemesis import startup
 
-VERSION = 4
+VERSION = 5
 """Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
-`assertions`, `names` and `placement`. Their defaults give an older file its meaning."""
+`assertions`, `names` and `placement`, and version 5 `startup`. Their defaults give an older file its
+meaning."""
 
 MILLISECOND_NS = 1_000_000
 
@@ -143,6 +145,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The earliest time at which the faults are healed. It is capped at `time_limit`."""
     rejoined: float = 0.0
     """The earliest time at which the nodes in `left_out` are restarted."""
+    startup: list[Fault] = msgspec.field(default_factory=list)
+    """The faults while the cluster forms, timed from the start of its processes (simulator only)."""
     operations: list[Invocation] = msgspec.field(default_factory=list)
     faults: list[Fault] = msgspec.field(default_factory=list)
     departures: list[PacketOrDiskFault] = msgspec.field(default_factory=list)
@@ -171,7 +175,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
         "Departures" are the simulator's packet and disk faults.
         """
-        parts = [(self.nodes, "node"), (len(self.operations), "operation"), (len(self.faults), "fault")]
+        faults = len(self.startup) + len(self.faults)
+        parts = [(self.nodes, "node"), (len(self.operations), "operation"), (faults, "fault")]
         parts.append((len(self.departures), "departure"))
         if self.script is not None:
             parts = [(self.nodes, "node"), (len(self.script.faults), "fault")]
@@ -217,6 +222,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             for fault in sorted(self.faults, key=attrgetter("at"))
         ]
         core = Operation(KILL.start_operation_name, {"nodes": self.left_out}) if self.left_out else None
+        early = [Operation(fault.f, fault.value, time=nanoseconds(fault.at)) for fault in self.startup]
+        forming = startup.build_startup_package(early) if world == Sim.name else None
         return replace(
             test,
             script=Script(
@@ -228,7 +235,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
                 rejoined_ns=nanoseconds(min(self.rejoined, self.recovered)),
                 lookups=sorted(self.lookups, key=attrgetter("at")),
             ),
-            nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=()),
+            nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=(), startup=forming),
         )
 
     def index_packet_and_disk_faults(self) -> dict[tuple[str, int], IoFault]:
@@ -303,7 +310,7 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
         name: abs(getattr(scenario, name))
         for name in ("time_limit", "operation_timeout", "recovered", "healed", "rejoined")
     }
-    for name in ("operations", "faults", "lookups"):
+    for name in ("startup", "operations", "faults", "lookups"):
         seconds[name] = max((one.at for one in getattr(scenario, name)), default=0)
     seconds["departures"] = max((one.delay_ms for one in scenario.departures), default=0) / 1000
     steps = scenario.script.steps if scenario.script else ()
@@ -343,6 +350,7 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
             yield f"operation {number}: thread {invocation.thread} of {scenario.concurrency}"
     for number, fault in enumerate(scenario.faults):
         yield from _iter_fault_errors(f"fault {number}", fault.f, fault.value, nodes)
+    yield from _iter_startup_errors(scenario.startup, nodes)
     if scenario.script is not None:
         yield from _iter_script_errors(scenario, scenario.script, nodes)
     for number, departed in enumerate(scenario.departures):
@@ -367,8 +375,19 @@ def _iter_fault_errors(place: str, f: str, value: Any, nodes: Sequence[str]) -> 
         yield f"{place}, {f}: {why}"
 
 
+def _iter_startup_errors(faults: Sequence[Fault], nodes: Sequence[str]) -> Iterator[str]:
+    kinds = [kind.name for kind in startup.KINDS]
+    for number, fault in enumerate(faults):
+        place = f"startup {number}"
+        yield from _iter_fault_errors(place, fault.f, fault.value, nodes)
+        if fault.kind not in kinds:
+            yield f"{place}: {fault.f} needs a working cluster; use {', '.join(kinds)}"
+        elif is_fault_start(fault.f) and not isinstance(fault.value, dict):
+            yield f'{place}: its value must name nodes or links, as in {{"nodes": ["n1"]}}'
+
+
 def _iter_script_errors(scenario: Scenario, script: FaultScript, nodes: Sequence[str]) -> Iterator[str]:
-    for name in ("operations", "faults", "departures", "lookups", "left_out", "moment"):
+    for name in ("startup", "operations", "faults", "departures", "lookups", "left_out", "moment"):
         if getattr(scenario, name):
             yield f"{name}: a scenario with a script cannot have it; remove one of the two"
     if scenario.world == Sim.name:
@@ -385,7 +404,7 @@ def encode(scenario: Scenario) -> bytes:
     fields = msgspec.to_builtins(scenario)
     lines = []
     for name, value in fields.items():
-        if name in ("operations", "faults", "departures", "lookups") and value:
+        if name in ("startup", "operations", "faults", "departures", "lookups") and value:
             items = ",\n    ".join(msgspec.json.encode(item).decode() for item in value)
             lines.append(f'  "{name}": [\n    {items}\n  ]')
         elif name != "script":
@@ -603,6 +622,8 @@ def build_scenario_from_run(
     course = PhaseTimes.from_run(phases, history)
     faults, left_out = extract_faults(history, course.heal_event)
     final = phases.first.get("final", len(history))
+    early = test.nemesis.startup.generator if test.nemesis.startup else []
+    assert isinstance(early, list)
     return Scenario(
         **record.get_base_fields(),
         failure=shown,
@@ -618,6 +639,7 @@ def build_scenario_from_run(
         healed=course.healed,
         left_out=left_out,
         rejoined=course.rejoined,
+        startup=[Fault(one.time / 1e9, one.f, one.value) for one in early],
         operations=[
             Invocation(op.time / 1e9, op.process % record.concurrency, op.f, op.key, op.value)
             for op in history.ops[:final]

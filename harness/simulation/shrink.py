@@ -332,6 +332,7 @@ def _drop_leader_lookups(state: Shrinker) -> None:
 
 
 def _drop_faults(state: Shrinker) -> None:
+    _shrink_list_field(state, "startup", state.try_scenario_changes_with_reseeding)
     _shrink_list_field(state, "faults", state.try_scenario_changes_with_reseeding)
 
 
@@ -468,6 +469,7 @@ def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) ->
         faults=[
             Fault(fault.at, fault.f, _rename_nodes_in_value(fault.value, new)) for fault in scenario.faults
         ],
+        startup=[Fault(one.at, one.f, _rename_nodes_in_value(one.value, new)) for one in scenario.startup],
         departures=departures,
     )  # fmt: skip
 

@@ -10,6 +10,9 @@ Verifies
 - Faithful Forwarding: a request keeps its token, index and consistency, and the error of a refusal comes back
   with one more prefix.
 - Requests Are Held: a request does not fail for lack of a leader long before the hold timeout.
+- Every Server Is Tried: a request gives up on another datacenter only after a call to each server there that
+  has been alive since the request began.
+- Calls Are Cancelled: a caller that gives up a call without a response sends a cancellation.
 - Calls Are Abandoned: no call keeps waiting for the leader of a past term, or for a failed server.
 """
 
@@ -17,11 +20,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.features.keyring import KeyringOperation
+from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.ports import Address
 from splitbrain.impl.requests import DEFAULT, FailureCode, LeaderRequest, Options, Request, RequestFailed
@@ -53,9 +57,13 @@ class _Handling:
     options: Options
     was_forwarded: bool
     began_ns: int
+    routes: list[ServerInfo]
+    """The live servers of the other datacenter when the request began."""
     may_have_effect: bool = False
-    has_sent: bool = False
-    """Whether the current call has sent a frame."""
+    frames: int = 0
+    """How many frames the current call has sent."""
+    silent: set[Address] = field(default_factory=set)
+    """The servers that have not responded. A response empties it."""
     awaited: tuple[Address, int] | None = None
     """The server of the current call, and the term in which it was taken for the leader, or 0."""
     refusal: str = ""
@@ -86,7 +94,7 @@ class ForwardingObserver:
 
     def _record_frame(self, frame: bytes) -> None:
         if self._handlings and (handling := self._handlings.get(asyncio.current_task())):
-            handling.has_sent = True
+            handling.frames += 1
 
     def _observe_request(
         self, request: Request[Any], options: Options = DEFAULT, forwarded: bool = False
@@ -96,7 +104,7 @@ class ForwardingObserver:
         if outer is not None and outer.request is request:
             yield
             return
-        handling = self._handlings[task] = _Handling(request, options, forwarded, self._subject.now_ns())
+        handling = self._handlings[task] = _Handling(request, options, forwarded, self._subject.now_ns(), self._list_routes(options))
         try:
             yield
         except RequestFailed as error:
@@ -115,6 +123,8 @@ class ForwardingObserver:
             subject.report("Writes Are Sent Once", f"refuses a {handling} that may have taken effect: {text}")
         if handling.refusal and text != f"rpc error making call: {handling.refusal}":
             subject.report("Faithful Forwarding", f"turns the error {handling.refusal!r} into {text!r}")
+        if handling.silent and not handling.may_have_effect:
+            self._check_servers_tried(handling)
         # A request is given up once another attempt would end too late, which is so from about half the time.
         if (
             error.code is FailureCode.NO_LEADER
@@ -125,6 +135,16 @@ class ForwardingObserver:
             and subject.now_ns() - handling.began_ns < config.rpc_hold_timeout_ns // 4
         ):
             subject.report("Requests Are Held", f"does not wait for a leader for a {handling}")
+
+    def _check_servers_tried(self, handling: _Handling) -> None:
+        for server in self._list_routes(handling.options):
+            # A server that was failed for a while has a newer `ServerInfo`.
+            if server.address not in handling.silent and any(server is one for one in handling.routes):
+                self._subject.report("Every Server Is Tried", f"fails a {handling} without {server.name}")
+
+    def _list_routes(self, options: Options) -> list[ServerInfo]:
+        wan = self._subject.agent.wan
+        return list(wan.get_server_list(options.datacenter) or ()) if wan else []
 
     def _observe_proposal(self, command: bytes) -> Observation:
         handling = self._handlings.get(asyncio.current_task())
@@ -144,16 +164,21 @@ class ForwardingObserver:
             yield
             return
         self._check_call(handling, options, forwarded)
-        handling.has_sent, handling.awaited = False, (address, core.term if core and forwarded else 0)
+        handling.frames, handling.awaited = 0, (address, core.term if core and forwarded else 0)
+        handling.silent.add(address)
         try:
             yield
+            handling.silent.clear()
             handling.may_have_effect = _is_write(request)
         except ServerUnreachable:
-            if handling.has_sent:
+            if handling.frames:
                 self._subject.report("Unreachable Means Unsent", f"has sent a {handling} to {address[0]}")
         except ConnectionLost:
+            if handling.frames == 1:
+                self._subject.report("Calls Are Cancelled", f"gives up a {handling} without cancelling it")
             handling.may_have_effect = _is_write(request)
         except RequestFailed as error:
+            handling.silent.clear()
             handling.may_have_effect = error.code is FailureCode.UNKNOWN and _is_write(request)
             handling.refusal = str(error) if error.code in (FailureCode.REFUSED, FailureCode.DENIED) else ""
         finally:

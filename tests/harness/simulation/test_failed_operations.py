@@ -91,6 +91,8 @@ def test_an_event_whose_response_is_lost_has_an_unknown_outcome(monkeypatch):
     }
 
     monkeypatch.setattr(FireEvent, "has_side_effects", False)  # so a client agent resends it
+    assert simulate(scenario).failure == "invalid: Writes Are Sent Once"
+    monkeypatch.setattr("splitbrain.impl.simulation.watch.is_left_to_other_checks", lambda make: True)
     resent = simulate(scenario)
     assert resent.failure == FOUND
     assert re.search(r'`fire "e6"` .* on n2 .*No known Consul servers.*n1 delivered', resent.results.summary)

@@ -1,0 +1,120 @@
+"""Each invariant of the shell rejects an agent with one changed line, and accepts the unchanged agent."""
+
+import __future__
+
+import inspect
+import pkgutil
+import sys
+import textwrap
+
+import pytest
+
+from splitbrain.harness.simulation.scenario import Fault, Scenario, simulate, simulate_seed
+from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.simulation.sweep import SweepPlan
+from splitbrain.impl.simulation import watch
+from tests.impl.simulation.test_shell_rules import list_invariants
+
+
+def build(*faults, nodes=3, seconds=6.0, **fields):
+    steps = [("write", "x", n) if n % 2 else ("read", "x") for n in range(int(10 * seconds))]
+    operations = [Invocation(n / 10, n // 2 % nodes, *step) for n, step in enumerate(steps)]
+    fields = {"workload": "register", "servers": nodes, "operations": operations, "final": False} | fields
+    return Scenario(nodes=nodes, concurrency=nodes, time_limit=seconds, faults=list(faults), **fields)
+
+
+def change(name, *nodes):
+    return Fault(1.5, "start-membership", {"change": name, "nodes": list(nodes)})
+
+
+LEAVING = {"leave_on_terminate": "true"}
+WAN = {"workload": "cross-dc", "nodes": 4, "servers": 2, "datacenters": 2, "operations": []}
+PROMISED = {"nodes": ["n1", "n2", "n3"], "step": "sent", "record": "founding", "boot": 0.1, "again": False}
+SCENARIOS = {
+    "quiet": build(seconds=1.0),
+    "leased": build(Fault(0.5, "start-partition", "leader"), reads="default"),
+    "isolated": build(Fault(0.5, "start-partition", "leader"), seconds=8.0),
+    "dead": build(Fault(0.5, "start-kill", "leader"), seconds=12.0),
+    "replaced": build(change("replace", "n1")),
+    "two replaced": build(change("replace-minority", "n1", "n2"), nodes=5, seconds=12.0),
+    "left": build(change("restart-minority", "n1"), extra=LEAVING, seconds=12.0),
+    "dead and left": build(Fault(0.0, "start-kill", {"nodes": ["n2"]}), Fault(7.0, "start-membership", {"change": "restart", "nodes": ["n1"]}), extra=LEAVING, seconds=12.0),
+    "federated": build(change("restart", "dc1-n2"), extra=LEAVING, **WAN),
+    "remote dead": build(Fault(0.0, "start-kill", {"nodes": ["dc2-n1", "dc2-n2"]}), **WAN | {"operations": [Invocation(0.1, 0, "read", "dc2/x")]}),
+    "unjoined": build(extra={"retry_join_wan": "[]"}, **WAN),
+    "forming": build(startup=[Fault(0.0, "start-crash-point", PROMISED), Fault(2.0, "stop-crash-point")]),
+}
+
+CASES = [
+    ("Durable Promises", "quiet", "server.bootstrap:Bootstrapper.handle_prepare_request", "await self._save_paxos_state", "self._ledger = "),
+    ("Synced Before Sent", "quiet", "server.driver:Driver._enqueue_write", "not write.effects.must_sync and", ""),
+    ("Hop Limit", "quiet", "server.routing:Router._forward_to_leader", "forwarded=True", "forwarded=False"),
+    ("Read Quorum", "two replaced", "raft:Raft._find_last_confirmed_heartbeat_round", "_voting_progress", "_progress.values()"),
+    ("Election Quorum", "quiet", "raft:Raft._count_vote", "self._quorum", "1"),
+    ("Commit Quorum", "two replaced", "raft:Raft._maybe_commit", "_voting_progress", "_progress.values()"),
+    ("Lease Quorum", "leased", "server.driver:Driver.has_lease", "return self", "return True or self"),
+    ("Verified Reads", "quiet", "server.queries:QueryExecutor._verify_leadership_for_read", "options.consistency", "'default'"),
+    ("Queries Block", "watch", "server.queries:QueryExecutor._execute_blocking_query", "index > options", "index >= options"),
+    ("Commits Are Applied", "quiet", "server.driver:Driver._apply_to_state_machine", "elif effects.apply", "elif False"),
+    ("Proposals End", "isolated", "server.driver:Driver._fail_pending_proposals", "not future.done()", "False"),
+    ("Duties Follow Leadership", "isolated", "server.leadership:LeaderTaskSupervisor._run_tasks_while_leader", "task.cancel()", "pass"),
+    ("Duties Follow Leadership", "quiet", "server.leadership:LeaderTaskSupervisor._run_tasks_while_leader", "await self._driver.wait_for_read_barrier()", "pass"),
+    ("One Change at a Time", "two replaced", "raft:Raft._raise_unless_configuration_can_change", "> self.commit_index", "< 0"),
+    ("Changes Keep a Quorum", "dead and left", "server.membership:choose_configuration_change", "> len(voters)", ">= len(voters)"),
+    ("Voters Are Stable", "replaced", "server.reconciling:NonVoterStabilityTracker.update_promotable_servers", ">= needed_ns", ">= 0"),
+    ("Removals Are Justified", "dead", "server.membership:choose_configuration_change", "len(voters) % 2 == 0", "True"),
+    ("Removals Happen", "left", "server.membership:choose_configuration_change", "wanted += removable", "pass"),
+    ("Promises Are Kept", "forming", "server.bootstrap:Bootstrapper.handle_prepare_request", "ballot > self._ledger.promised", "True"),
+    ("One Initial Configuration", "forming", "server.bootstrap:Bootstrapper.try_to_form_cluster", "len(promised) < expect", "not promised"),
+    ("Writes Are Sent Once", "isolated", "server.routing:Router._attempt_rpc", "has_side_effects(request)", "False"),
+    ("Unreachable Means Unsent", "isolated", "server.rpc:_RpcClient._fail_calls", "ConnectionLost", "ServerUnreachable"),
+    ("Faithful Forwarding", "quiet", "server.routing:Router._forward_to_leader", "request, options, forwarded", "request, DEFAULT, forwarded"),
+    ("Requests Are Held", "isolated", "server.routing:Router._request_with_retries", "began_ns + hold_ns", "began_ns"),
+    ("Calls Are Abandoned", "isolated", "server.rpc:RpcClientPool.abandon_connection", "client is None", "True"),
+    ("Calls Are Cancelled", "isolated", "server.rpc:_RpcClient.call", "frames.send(_encode(RpcCancellation(call_id)))", "pass"),
+    ("Every Server Is Tried", "remote dead", "server.routing:Router._forward_to_datacenter", "list(servers)", "list(servers)[:1]"),
+    ("Pool Members", "federated", "server.wan:WanPool.__init__", ".{config.datacenter}", ""),
+    ("Routes Follow Gossip", "dead", "server.agent:Agent._on_members_changed", '== "alive"', '!= "left"'),
+    ("Flood Join", "unjoined", "server.wan:WanPool._find_missing_servers", '== "alive"', '== "failed"'),
+    ("Leaves Every Pool", "federated", "server.agent:Agent.leave", "self._list_pools()", "[self._pool]"),
+    ("Durable Registrations", "services", "server.local:LocalState.deregister_service", "(services, self", "(self.services, self"),
+    ("Durable Keyring", "keyring", "server.keyring:GossipKeyring.handle_keyring_query", "file(changed)", "file(self._keyring)"),
+]
+"""The invariant, a scenario or a workload, and the function with its old and new text."""
+
+
+def plant(monkeypatch, place, old, new):
+    function = pkgutil.resolve_name(f"splitbrain.impl.{place}")
+    source, defined = textwrap.dedent(inspect.getsource(function)), {}
+    assert source.count(old) == 1
+    code = compile(source.replace(old, new), place, "exec", __future__.annotations.compiler_flag)
+    exec(code, vars(sys.modules[function.__module__]), defined)
+    monkeypatch.setattr(function, "__code__", defined[function.__name__].__code__)
+
+
+def run(name):
+    if name in SCENARIOS:
+        return simulate(SCENARIOS[name])
+    return simulate_seed(SweepPlan(workloads=(name,), nemesis="none", nodes=3, servers=3).build_test_record(name, 0))
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case[0])
+@pytest.mark.nightly(keep=5)
+def test_an_invariant_rejects_a_changed_line(monkeypatch, case):
+    invariant, name, *bug = case
+    plant(monkeypatch, *bug)
+    assert run(name).failure == f"invalid: {invariant}"
+
+
+def test_every_invariant_has_a_case():
+    assert {case[0] for case in CASES} == list_invariants()
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.nightly(keep=2)
+def test_the_invariants_accept_the_agent_and_do_not_change_its_run(monkeypatch, name):
+    checked = run(name)
+    assert checked.results.outcome != "invalid", checked.results.summary
+    monkeypatch.setattr(watch, "is_left_to_other_checks", lambda make: True)
+    unchecked = run(name)
+    assert (checked.trace, list(checked.history.ops)) == (unchecked.trace, list(unchecked.history.ops))
