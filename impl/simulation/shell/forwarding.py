@@ -104,7 +104,9 @@ class ForwardingObserver:
         if outer is not None and outer.request is request:
             yield
             return
-        handling = self._handlings[task] = _Handling(request, options, forwarded, self._subject.now_ns(), self._list_routes(options))
+        handling = self._handlings[task] = _Handling(
+            request, options, forwarded, self._subject.now_ns(), self._list_routes(options)
+        )
         try:
             yield
         except RequestFailed as error:

@@ -13,9 +13,9 @@ from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.simulation.shell.bootstrap import BootstrapObserver
 from splitbrain.impl.simulation.shell.driver import DriverObserver, DutyObserver
-from splitbrain.impl.simulation.shell.files import observe_files
 from splitbrain.impl.simulation.shell.forwarding import ForwardingObserver
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async
+from splitbrain.impl.simulation.shell.local import observe_local_state
 from splitbrain.impl.simulation.shell.membership import MembershipObserver
 from splitbrain.impl.simulation.shell.pools import PoolObserver
 from splitbrain.impl.simulation.shell.quorums import QuorumObserver
@@ -85,7 +85,7 @@ class ShellInvariants:
         def attach_to_started_agent() -> Observation:
             yield
             PoolObserver(subject)
-            observe_files(subject)
+            observe_local_state(subject)
 
         def end_obligations() -> Observation:
             yield

@@ -1,9 +1,11 @@
-"""Invariants of the small files in an agent's data directory.
+"""Invariants of the state that an agent keeps for itself: its services, its checks and its gossip keys.
 
 Verifies
 --------
 - Durable Registrations: a service or check is on disk when its registration is acknowledged, and is off the
   disk when its removal is.
+- Changes Wake the Sync: a registration, a removal or a check's new status wakes the sync to the catalog. A
+  check's new output alone does not.
 - Durable Keyring: when a keyring change is acknowledged, the file has the keys in use, the primary one first.
 """
 
@@ -19,16 +21,17 @@ import msgspec
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.server import keyring, local
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.simulation.shell.hooks import Observation, observe_async
+from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async
 from splitbrain.impl.simulation.shell.subject import Subject
 
 
-def observe_files(subject: Subject) -> None:
-    """Check the agent's files from now on. Call this once the agent has made its pools."""
+def observe_local_state(subject: Subject) -> None:
+    """Check the agent's own state from now on. Call this once the agent has made its pools."""
     agent = subject.agent
     subject.track_file(local.FILE)
     for method in ("register_service", "deregister_service", "add_check", "remove_check"):
         observe_async(agent.local, method, partial(_observe_registration, subject))
+    observe(agent.local, "_set_check_status", partial(_observe_status, subject))
     if not agent.config.disable_keyring_file:
         for pool in [agent._pool, agent.wan.pool] if agent.wan else [agent._pool]:
             subject.track_file(keyring.FILES[pool.name])
@@ -46,6 +49,17 @@ def _observe_registration(subject: Subject, *arguments: object, **named: object)
     checks = (_get_ids(saved.probes) ^ state.checks.keys()) - _get_ids(state._config.checks)
     if differing := ", ".join(sorted(services | checks)):
         subject.report("Durable Registrations", f"acknowledges a change, but its disk differs in {differing}")
+    if not state._changed.is_set():
+        subject.report("Changes Wake the Sync", "does not sync a change of its registrations")
+
+
+def _observe_status(subject: Subject, check: str, status: str, output: str) -> Observation:
+    state = subject.agent.local
+    before, was_awake = state.checks[check].status, state._changed.is_set()
+    yield
+    if state._changed.is_set() != (was_awake or status != before):
+        action = "syncs" if status == before else "does not sync"
+        subject.report("Changes Wake the Sync", f"{action} when {check} goes from {before} to {status}")
 
 
 def _get_ids(rows: Iterable[Any]) -> set[str]:
