@@ -17,8 +17,8 @@ from tests.impl.simulation.test_shell_rules import list_invariants
 
 
 def build(*faults, nodes=3, seconds=6.0, **fields):
-    steps = [("write", "x", n) if n % 2 else ("read", "x") for n in range(int(10 * seconds))]
-    operations = [Invocation(n / 10, n // 2 % nodes, *step) for n, step in enumerate(steps)]
+    steps = [("write", "x", n) if n % 2 else ("read", "x") for n in range(int(15 * seconds))]
+    operations = [Invocation(n / 15, n // 2 % nodes, *step) for n, step in enumerate(steps)]
     fields = {"workload": "register", "servers": nodes, "operations": operations, "final": False} | fields
     return Scenario(nodes=nodes, concurrency=nodes, time_limit=seconds, faults=list(faults), **fields)
 
@@ -35,7 +35,6 @@ SCENARIOS = {
     "leased": build(Fault(0.5, "start-partition", "leader"), reads="default"),
     "isolated": build(Fault(0.5, "start-partition", "leader"), seconds=8.0),
     "dead": build(Fault(0.5, "start-kill", "leader"), seconds=12.0),
-    "replaced": build(change("replace", "n1")),
     "two replaced": build(change("replace-minority", "n1", "n2"), nodes=5, seconds=12.0),
     "left": build(change("restart-minority", "n1"), extra=LEAVING, seconds=12.0),
     "dead and left": build(
@@ -141,7 +140,7 @@ CASES = [
     ),
     (
         "Voters Are Stable",
-        "replaced",
+        "two replaced",
         "server.reconciling:NonVoterStabilityTracker.update_promotable_servers",
         ">= needed_ns",
         ">= 0",
@@ -164,15 +163,15 @@ CASES = [
         "Promises Are Kept",
         "forming",
         "server.bootstrap:Bootstrapper.handle_prepare_request",
-        "ballot > self._ledger.promised",
-        "True",
+        "PromiseResponse(self._ledger,",
+        "PromiseResponse(self._ledger if ballot.round < 2 else PaxosState(),",
     ),
     (
         "One Initial Configuration",
         "forming",
         "server.bootstrap:Bootstrapper.try_to_form_cluster",
-        "len(promised) < expect",
-        "not promised",
+        "AnnounceDecision(decided)",
+        "AnnounceDecision(Configuration(decided.servers[:2]))",
     ),
     (
         "Writes Are Sent Once",
