@@ -11,7 +11,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.kinds import CRASH_POINT, KILL, NETWORK, PARTITION, PAUSE, POWER, FaultKind
+from splitbrain.harness.faults.kinds import CRASH_POINT, STARTUP_KINDS, FaultKind
 from splitbrain.harness.faults.timeline import parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Package
@@ -20,10 +20,8 @@ from splitbrain.nemesis.catalogue import list_nemesis_factories
 from splitbrain.nemesis.composition import compose
 from splitbrain.nemesis.schedule import FaultTiming
 
-KINDS = (PARTITION, NETWORK, PAUSE, CRASH_POINT, POWER, KILL)
-"""The kinds of fault that need no working cluster, in the order in which they are healed."""
 CAPABILITIES = frozenset({"cut", "delay", "pause", "crash point", "power", "kill"})
-"""What a world needs for them. Only the simulator has all of it."""
+"""What a world needs for these faults. Only the simulator has all of it."""
 
 _RECORDS = ("any", "founding", "founding", "vote", "entries")
 _SECONDS_MAX = 2.0
@@ -32,24 +30,21 @@ _SECONDS_RANGE = 1000
 election takes seconds."""
 
 
-def build_startup_package(schedule: Sequence[Operation]) -> Package | None:
-    """Return the package that performs and heals the faults of `schedule`, or None if there are none."""
+def build_startup_package(schedule: Sequence[Operation]) -> Package:
+    """Return the package that performs and heals the faults of `schedule`."""
     names = {parse_fault_name(operation.f) for operation in schedule}
-    kinds, factories = [kind for kind in KINDS if kind.name in names], list_nemesis_factories()
-    if not kinds:
-        return None
+    kinds, factories = [kind for kind in STARTUP_KINDS if kind.name in names], list_nemesis_factories()
     # Only their nemeses are used, so the cluster's size and the timing do not matter.
     packages = [factories[kind.name](3, FaultTiming(1.0), Random(0), CAPABILITIES) for kind in kinds]
     return replace(
         compose(packages, name="startup", skipped={}),
         generator=sorted(schedule, key=lambda operation: operation.time or 0),
-        final_generator=[Operation(kind.stop_operation_name) for kind in kinds],
     )
 
 
 def draw_startup_schedule(nodes: Sequence[str], random: Random) -> list[Operation]:
     """Return the starts and stops of a few overlapping faults, timed from the start of the processes."""
-    kinds = [kind for kind in KINDS if len(nodes) > 1 or not kind.affects_only_links]
+    kinds = [kind for kind in STARTUP_KINDS if len(nodes) > 1 or not kind.affects_only_links]
     schedule = []
     for kind in random.sample(kinds, random.randint(1, 3)):
         at = _draw_seconds(random) if kind.kills or random.random() < 0.3 else 0.0

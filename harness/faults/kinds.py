@@ -101,6 +101,9 @@ MEMBERSHIP = FaultKind("membership", restarts="during the operation", operator_a
 MAINTENANCE = FaultKind("maintenance", operator_action=True, spares_majority=True)
 UPGRADE = FaultKind("upgrade", restarts="during the operation", operator_action=True)
 
+STARTUP_KINDS = (PARTITION, NETWORK, PAUSE, CRASH_POINT, POWER, KILL)
+"""The kinds that can hit before the cluster has formed, in the order in which they are healed."""
+
 KINDS: Mapping[str, FaultKind] = {
     **{
         kind.name: kind

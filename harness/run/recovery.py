@@ -72,6 +72,7 @@ class RecoveryPhase:
         lasting = (
             0
             if self.problems.has_kind("interrupted")
+            or (self.left_out and getattr(test.workload, "needs_all_nodes", False))
             else gen.nanoseconds(test.workload.get_seconds_to_run_after_heal(test))
         )
         silent = {test.get_node_of_thread(thread) for thread in range(test.concurrency)} - self.left_out

@@ -10,6 +10,8 @@ import asyncio
 import inspect
 
 from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.faults.kinds import STARTUP_KINDS
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -56,10 +58,11 @@ async def start_system(test: Test, cluster: Cluster) -> None:
 
 async def _inject_startup_faults(test: Test, faults: Package, cluster: Cluster) -> None:
     """Perform and then heal the faults that hit while the cluster forms. Raises InjectionError."""
-    assert isinstance(faults.generator, list) and isinstance(faults.final_generator, list)
+    assert isinstance(faults.generator, list)
+    heals = [Operation(kind.stop_operation_name) for kind in STARTUP_KINDS if kind.name in faults.kinds]
     environment = Environment(cluster, test.system, test.options, test.make_random_generator("startup"))
     now_ns = 0
-    for operation in (*faults.generator, *faults.final_generator):
+    for operation in (*faults.generator, *heals):
         if operation.time is not None and operation.time > now_ns:
             await asyncio.sleep((operation.time - now_ns) / 1e9)
             now_ns = operation.time

@@ -31,7 +31,7 @@ from splitbrain.harness.assembly import (
     probe_world_capabilities,
 )
 from splitbrain.harness.faults import values as fault_values
-from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
+from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, STARTUP_KINDS
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History, json_text
@@ -59,7 +59,6 @@ from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import IoFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
-from splitbrain.nemesis import startup
 
 VERSION = 5
 """Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
@@ -217,13 +216,12 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         test = build_test(self.build_test_record(world))
         # An edited file may be out of order, and a generator waits for its first entry.
         operations = tuple(sorted(self.operations, key=attrgetter("at")))
-        faults = [
-            Operation(fault.f, fault.value, time=nanoseconds(fault.at))
-            for fault in sorted(self.faults, key=attrgetter("at"))
-        ]
+        faults = _schedule_faults(self.faults)
         core = Operation(KILL.start_operation_name, {"nodes": self.left_out}) if self.left_out else None
-        early = [Operation(fault.f, fault.value, time=nanoseconds(fault.at)) for fault in self.startup]
-        forming = startup.build_startup_package(early) if world == Sim.name else None
+        forming = None
+        if self.startup and world == Sim.name:
+            early = msgspec.structs.replace(self, faults=self.startup, left_out=[]).build_test_record(world)
+            forming = replace(build_test(early).nemesis, generator=_schedule_faults(self.startup))
         return replace(
             test,
             script=Script(
@@ -250,6 +248,11 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     record = build_test_record
     test = build_test
     departed = index_packet_and_disk_faults
+
+
+def _schedule_faults(faults: Sequence[Fault]) -> list[Operation]:
+    ordered = sorted(faults, key=attrgetter("at"))
+    return [Operation(fault.f, fault.value, time=nanoseconds(fault.at)) for fault in ordered]
 
 
 _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
@@ -376,7 +379,7 @@ def _iter_fault_errors(place: str, f: str, value: Any, nodes: Sequence[str]) -> 
 
 
 def _iter_startup_errors(faults: Sequence[Fault], nodes: Sequence[str]) -> Iterator[str]:
-    kinds = [kind.name for kind in startup.KINDS]
+    kinds = [kind.name for kind in STARTUP_KINDS]
     for number, fault in enumerate(faults):
         place = f"startup {number}"
         yield from _iter_fault_errors(place, fault.f, fault.value, nodes)

@@ -68,7 +68,7 @@ class Subject:
         self._samples = {one: self._samples.get(one, -1) + 1 for find in self.obligations for one in find()}
         for one, samples in self._samples.items():
             if samples * SAMPLE_NS >= one.seconds * SECOND_NS:
-                self.report(one.invariant, f"{one.text}, after {one.seconds:g} s")
+                self.report(one.invariant, f"{one.text}, after {one.seconds:g} s" if samples else one.text)
 
     def list_servers(self, *, wan: bool = False) -> list[Member]:
         """Return the servers in the agent's LAN pool, or the servers of other datacenters in its WAN pool."""
