@@ -48,7 +48,7 @@ class MembershipObserver:
         self._seen: set[str] = set()
         """The servers that gossip has ever listed."""
         observe_before(driver, "commit_configuration", self._ordered.append)
-        observe(driver.core, "propose_configuration", self._observe_change)
+        observe(driver, "propose_configuration_change", self._observe_change)
         observe_before(
             subject.agent._router, "on_members_changed", lambda *_: self._seen.update(self._find())
         )
@@ -77,7 +77,7 @@ class MembershipObserver:
             and core.configuration_at(core.commit_index) == core.configuration
         )
 
-    def _observe_change(self, change: ConfigurationChange, now_ns: int) -> Observation:
+    def _observe_change(self, change: ConfigurationChange) -> Observation:
         before, was_settled, report = self._core.configuration, self._is_settled(), self._subject.report
         yield
         after = self._core.configuration
@@ -96,7 +96,7 @@ class MembershipObserver:
         if new is not None:
             if why := self._explain_wrong_suffrage(old, new):
                 report("Voters Are Stable", f"proposes {change}, but that server {why}")
-            self._added_ns.setdefault(new.id, now_ns if old is None else 0)
+            self._added_ns.setdefault(new.id, self._subject.now_ns() if old is None else 0)
         elif old is not None:
             if why := self._explain_wrong_removal(old, before):
                 report("Removals Are Justified", f"removes {old.id}, which {why}")

@@ -60,7 +60,7 @@ class QuorumObserver:
         self._barrier_ns: int | None = None
         observe_before(core, "receive", self._record_response)
         observe_before(core, "take_effects", self._check_core)
-        observe_before(core, "propose_configuration", lambda *_: self._check_core())
+        observe_before(driver, "propose_configuration_change", lambda *_: self._check_core())
         observe(driver, "has_lease", self._observe_lease)
         observe_async(driver, "wait_for_read_barrier", self._observe_barrier)
         observe_async(subject.agent._router._queries, "execute", self._observe_query)
